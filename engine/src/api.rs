@@ -20,10 +20,30 @@ use plan::TestEnd;
 use store::Store;
 
 use crate::addresses::kept;
+use crate::addresses::state::pools::PoolId;
+use crate::cluster::epoch::remembered::ANNOUNCEMENT;
+use crate::cluster::gossip::{Gossip, GossipKey};
+use crate::cluster::hosts::{eviction, registration, remains, shutdown};
+use crate::cluster::outage::lookups;
+use crate::cluster::queries::{HostQueries, HostReply, HostRequest};
 use crate::config::EngineConfig;
 use crate::context::Context;
-use crate::host::test_link::TestLink;
-use crate::host::{addresses, test_link};
+use crate::context::events::EventSubscriber;
+use crate::diagnosis::metrics::Gauges;
+use crate::diagnosis::test_link::TestLink;
+use crate::diagnosis::{Diagnosis, check, metrics, status, test_link};
+use crate::docker::create_network::RuntimeNetwork;
+use crate::docker::handoff::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
+use crate::docker::pool::{Pool, PoolRequest};
+use crate::docker::runtime_names::{BoundContainer, BoundNetwork};
+use crate::docker::{
+    binding, create_network, dhcp_ipam, handoff, naming, pool, remove_network, runtime_names, session, static_ipam,
+};
+use crate::endpoints::attach::pipeline;
+use crate::endpoints::permission::Caller;
+use crate::endpoints::rootless::Rootless;
+use crate::endpoints::{detach, readiness, run_sandboxes};
+use crate::interfaces::host_ip;
 use crate::managers::bandwidth::drops::LimitDrops;
 use crate::managers::dns::names;
 use crate::managers::dns::subscriber::DnsSubscriber;
@@ -32,28 +52,11 @@ use crate::managers::policy::handle::Policies;
 use crate::managers::set::Managers;
 use crate::managers::stats::Traffic;
 use crate::managers::wireguard::handle::Encryption;
-use crate::messages::events::EventSubscriber;
-use crate::messages::gossip::{Gossip, GossipKey};
-use crate::messages::queries::{HostQueries, HostReply, HostRequest};
-use crate::ops::attach::pipeline;
-use crate::ops::cluster::{eviction, lookups, registration, remains, shutdown};
-use crate::ops::diagnosis::Diagnosis;
-use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
-use crate::ops::docker::network::RuntimeNetwork;
-use crate::ops::docker::pool::{Pool, PoolRequest};
-use crate::ops::docker::{binding, endpoint, lease, naming, network, pool, release, session, static_address};
-use crate::ops::endpoint::{detach, readiness};
-use crate::ops::local_view::LocalView;
-use crate::ops::metrics::Gauges;
-use crate::ops::network::{create, define, remove, update};
-use crate::ops::reconcile::{audit, check, check_network, repair};
-use crate::ops::rootless::Rootless;
-use crate::ops::runtime_names::{BoundContainer, BoundNetwork};
-use crate::ops::view::{hosts, lookup, objects, parents};
-use crate::ops::{export, metrics, runtime_names, sandbox, status};
-use crate::records::cluster::epoch::ANNOUNCEMENT;
-use crate::registry::pools::PoolId;
-use crate::request::caller::Caller;
+use crate::networks::{create, define, remove, update};
+use crate::reconcile::{audit, repair, runtime_checks};
+use crate::records::export;
+use crate::views::local_view::LocalView;
+use crate::views::{hosts, lookup, objects, parents};
 use crate::{Error, start};
 
 /// Manages the networks, endpoints and sandboxes of one host. Dropping it stops its background threads.
@@ -176,13 +179,13 @@ impl Engine {
 
     /// Returns the path of the namespace that guards a local endpoint, if it has a guard.
     pub fn guard_path(&self, endpoint: &model::EndpointId) -> std::path::PathBuf {
-        crate::host::guard::guard_path(&self.cx, endpoint)
+        crate::endpoints::guards::guard_path(&self.cx, endpoint)
     }
 
     /// Returns whether `address` is valid for a remote host. Local addresses are not, because traffic for that host
     /// would reach this host's services.
     pub fn is_valid_peer_address(&self, address: IpAddr) -> bool {
-        addresses::is_valid_peer_address(&self.cx, address)
+        host_ip::is_valid_peer_address(&self.cx, address)
     }
 
     /// Creates the local end of a temporary tunnel for testing connectivity to another host.
@@ -341,7 +344,7 @@ impl Engine {
     /// Fails if the name is in use, the process has exited or belongs to another user, an attach fails, or the embedded
     /// store cannot be written. Partial changes are rolled back.
     pub fn create_sandbox(&self, caller: Caller, request: &SandboxRequest) -> Result<SandboxView, Error> {
-        sandbox::create_sandbox(&self.cx, &self.managers, caller, request)
+        run_sandboxes::create_sandbox(&self.cx, &self.managers, caller, request)
     }
 
     /// Records that a sandbox's command exited and detaches its endpoints.
@@ -350,7 +353,7 @@ impl Engine {
     ///
     /// Fails if the sandbox does not exist or belongs to another user, or if the embedded store cannot be written.
     pub fn sandbox_exited(&self, caller: Caller, reference: &str, report: &ExitReport) -> Result<SandboxView, Error> {
-        sandbox::sandbox_exited(&self.cx, &self.managers, caller, reference, report)
+        run_sandboxes::sandbox_exited(&self.cx, &self.managers, caller, reference, report)
     }
 
     /// Removes a sandbox whose command has exited.
@@ -360,7 +363,7 @@ impl Engine {
     /// Fails if the sandbox does not exist, belongs to another user or is still running, or if one of its endpoints
     /// cannot be removed.
     pub fn remove_sandbox(&self, caller: Caller, reference: &str) -> Result<SandboxView, Error> {
-        sandbox::remove_sandbox(&self.cx, &self.managers, caller, reference)
+        run_sandboxes::remove_sandbox(&self.cx, &self.managers, caller, reference)
     }
 
     /// Releases the addresses that this host has kept for a stopped container, because its runtime has removed it.
@@ -390,7 +393,7 @@ impl Engine {
 
     /// Describes a runtime's endpoint, unless it is unknown or its interface has been seen in its container.
     pub fn unjoined_endpoint(&self, endpoint: &str) -> Option<UnjoinedEndpoint> {
-        endpoint::unjoined_endpoint(&self.cx, endpoint)
+        handoff::unjoined_endpoint(&self.cx, endpoint)
     }
 
     /// Replaces the problems that only the runtime's API reveals, which checks report along with the engine's own.
@@ -431,7 +434,7 @@ impl Engine {
         published: &[model::PublishedPorts],
         is_lan_only: bool,
     ) -> Result<(), Error> {
-        crate::ops::docker::ports::publish(&self.cx, &self.managers, endpoint, published, is_lan_only)
+        crate::docker::withheld_ports::publish(&self.cx, &self.managers, endpoint, published, is_lan_only)
     }
 
     /// Returns the container ID of each local endpoint whose labels Podman may have.
@@ -488,7 +491,7 @@ impl Engine {
     ///
     /// Fails if the named network is missing or does not match the request. See also [`Engine::create_network`].
     pub fn bind_network(&self, request: &RuntimeNetwork) -> Result<NetworkCreated, Error> {
-        network::bind_network(&self.cx, &self.managers, request)
+        create_network::bind_network(&self.cx, &self.managers, request)
     }
 
     /// Removes the mapping of a container runtime's network, and the Trunkline network if Docker created it and
@@ -498,7 +501,7 @@ impl Engine {
     ///
     /// Fails if a store cannot be written. The next audit then completes the removal.
     pub fn unbind_network(&self, id: &str) -> Result<(), Error> {
-        release::unbind_network(&self.cx, &self.managers, id)
+        remove_network::unbind_network(&self.cx, &self.managers, id)
     }
 
     /// Reserves an address pool for a new network, or returns the pool of an existing network.
@@ -551,7 +554,7 @@ impl Engine {
     ///
     /// Fails if the runtime's network is not bound to a DHCP network, or no lease is obtained.
     pub fn lease_address(&self, network: &str, request: &RuntimeEndpoint) -> Result<ipnet::Ipv4Net, Error> {
-        endpoint::lease_address(&self.cx, &self.managers, network, request)
+        handoff::lease_address(&self.cx, &self.managers, network, request)
     }
 
     /// Reserves a static address for the next endpoint of the runtime's DHCP `network`, and returns it with its prefix
@@ -561,14 +564,14 @@ impl Engine {
     ///
     /// Fails if the runtime's network is not bound, or if the address is in use or not on the LAN.
     pub fn request_static_address(&self, network: &str, address: Ipv4Addr) -> Result<IpNet, Error> {
-        static_address::offer(&self.cx, &self.managers, network, address)
+        static_ipam::offer(&self.cx, &self.managers, network, address)
     }
 
     /// Gives up an address from [`Engine::lease_address`] or [`Engine::request_static_address`], unless an endpoint has
     /// used it.
     pub fn cancel_lease(&self, network: &str, address: IpAddr) {
-        lease::cancel(&self.cx, &self.managers, network, address);
-        if let Err(error) = static_address::withdraw(&self.cx, &self.managers, network, address) {
+        dhcp_ipam::cancel(&self.cx, &self.managers, network, address);
+        if let Err(error) = static_ipam::withdraw(&self.cx, &self.managers, network, address) {
             tracing::warn!(%address, %error, "failed to release a static address");
         }
     }
@@ -594,7 +597,7 @@ impl Engine {
         endpoint: &str,
         request: &RuntimeEndpoint,
     ) -> Result<EndpointInterface, Error> {
-        endpoint::create_endpoint(&self.cx, &self.managers, network, endpoint, request)
+        handoff::create_endpoint(&self.cx, &self.managers, network, endpoint, request)
     }
 
     /// Creates an endpoint's interface, which the container runtime then moves into the namespace at `sandbox`.
@@ -603,13 +606,13 @@ impl Engine {
     ///
     /// Fails if the endpoint does not exist or the interface cannot be created. The endpoint is left unchanged.
     pub fn join_endpoint(&self, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
-        endpoint::join_endpoint(&self.cx, &self.managers, endpoint, sandbox)
+        handoff::join_endpoint(&self.cx, &self.managers, endpoint, sandbox)
     }
 
     /// Applies policies and limits to an interface that the container runtime may have moved into its sandbox. Ignores
     /// unknown endpoints. A failure marks the endpoint as degraded.
     pub fn sync_endpoint(&self, endpoint: &str) {
-        endpoint::sync_endpoint(&self.cx, &self.managers, endpoint);
+        handoff::sync_endpoint(&self.cx, &self.managers, endpoint);
     }
 
     /// Records that the container runtime is about to move an endpoint's interface back to the host. Ignores unknown
@@ -619,7 +622,7 @@ impl Engine {
     ///
     /// Fails if the embedded store cannot be written.
     pub fn leave_endpoint(&self, endpoint: &str) -> Result<(), Error> {
-        endpoint::leave_endpoint(&self.cx, endpoint)
+        handoff::leave_endpoint(&self.cx, endpoint)
     }
 
     /// Deletes a container runtime's endpoint and its interface. Ignores unknown endpoints.
@@ -628,7 +631,7 @@ impl Engine {
     ///
     /// Fails if the interface or the record cannot be removed, in which case the endpoint remains.
     pub fn delete_endpoint(&self, endpoint: &str) -> Result<(), Error> {
-        endpoint::delete_endpoint(&self.cx, &self.managers, endpoint)
+        handoff::delete_endpoint(&self.cx, &self.managers, endpoint)
     }
 
     /// Removes orphaned resources, rolls back interrupted operations, and repairs or removes invalid records. With
@@ -661,7 +664,7 @@ impl Engine {
     ///
     /// Fails if the network or endpoint does not exist, or if the kernel cannot be read.
     pub fn check_network(&self, reference: &str, request: &CheckRequest) -> Result<NetworkCheck, Error> {
-        check_network::check_network(&self.cx, &self.managers, reference, request)
+        runtime_checks::check_network(&self.cx, &self.managers, reference, request)
     }
 
     /// Detaches a container runtime's local endpoints on a network, except for those in `request.keep`.
@@ -670,7 +673,7 @@ impl Engine {
     ///
     /// Fails if the network does not exist. Failures to detach individual endpoints are reported in the result.
     pub fn collect_endpoints(&self, reference: &str, request: &CollectRequest) -> Result<Collected, Error> {
-        check_network::collect_endpoints(&self.cx, &self.managers, reference, request)
+        runtime_checks::collect_endpoints(&self.cx, &self.managers, reference, request)
     }
 
     /// Lists the hosts of the cluster, sorted by name.

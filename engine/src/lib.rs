@@ -1,38 +1,69 @@
 //! The engine decides the desired state of a host, writes it to the store and configures the kernel to match.
 //!
-//! [`Engine`] is a thin API over `ops`, whose functions sequence the `registry` (in-memory state), the `records`
-//! (a single host's store or a cluster's) and the `managers` (one per feature). See `ARCHITECTURE.md`.
+//! [`Engine`] is a thin API over functions that are arranged by topic. Each folder's `mod.rs` explains its topic and
+//! names the file to read first:
+//!
+//! - `networks` and `endpoints` create and remove these objects, and `addresses` chooses their IP addresses.
+//! - `docker` adapts Docker's multi-step protocol to them.
+//! - `cluster` keeps a host in step with a shared store.
+//! - `reconcile` repairs the kernel, `diagnosis` reports problems, and `views` answers read-only requests.
+//! - `managers` has one module per feature, such as DHCP, DNS and overlays.
+//!
+//! They all share a `context`, which holds the `registry` (in-memory state), the `records` (a single host's store or a
+//! cluster's), and the `nftables` and `port_filter` layers. See `ARCHITECTURE.md`.
 
 #![forbid(unsafe_code)]
 #![warn(clippy::missing_errors_doc)]
 
 mod addresses;
 mod api;
-mod concurrency;
+mod cluster;
 mod config;
 mod context;
+mod diagnosis;
+mod docker;
+mod endpoints;
 mod error;
-mod host;
-mod machine;
+mod interfaces;
 mod managers;
-mod messages;
+mod networks;
 mod nftables;
-mod ops;
 mod port_filter;
+mod reconcile;
 mod records;
 mod registry;
-mod request;
 mod schema;
 mod start;
 #[cfg(test)]
 mod testing;
+mod views;
 
+pub use addresses::state::pools::PoolId;
 pub use api::Engine;
+pub use cluster::delegation::commit_for;
+pub use cluster::epoch::epoch_keys::{check_store_format, promote_store};
+pub use cluster::gossip::{Gossip, GossipKey};
+pub use cluster::hosts::eviction::{announce_removal, isolate_host, record_owners, unregister_host};
+pub use cluster::queries::{AnnouncedEndpoint, HostQueries, HostReply, HostRequest};
+pub use cluster::transfer;
 pub use config::{EngineConfig, HostConfig, StoreMonitor, WireguardConfig};
+pub use context::events::{EVENT_LOG_CAPACITY, EventSubscriber, RecvResult};
+pub use diagnosis::Diagnosis;
+pub use diagnosis::failed_starts::FailedStarts;
+pub use diagnosis::metrics::{Gauges, LeaseCounts, PoolUsage};
+pub use diagnosis::peer_tunnels::{Demand, Tunnels};
+pub use diagnosis::test_link::TestLink;
+pub use docker::binding::is_relay_running;
+pub use docker::create_network::RuntimeNetwork;
+pub use docker::handoff::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
+pub use docker::pool::{Pool, PoolRequest, PoolSource};
+pub use docker::runtime_names::{BoundContainer, BoundNetwork};
+pub use docker::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
+pub use endpoints::permission::Caller;
+pub use endpoints::rootless::Rootless;
 pub use error::code::{ObjectKind, store_error_code};
 pub use error::outage::Outage;
 pub use error::{Error, Kind};
-pub use host::test_link::TestLink;
 pub use managers::bandwidth::drops::LimitDrops;
 pub use managers::board::outcome::{Culprit, Fault, Outcome};
 pub use managers::board::test_names;
@@ -43,29 +74,9 @@ pub use managers::overlay::Counters;
 pub use managers::policy::handle::Policies;
 pub use managers::stats::Traffic;
 pub use managers::wireguard::handle::Encryption;
-pub use messages::events::{EVENT_LOG_CAPACITY, EventSubscriber, RecvResult};
-pub use messages::gossip::{Gossip, GossipKey};
-pub use messages::queries::{AnnouncedEndpoint, HostQueries, HostReply, HostRequest};
 pub use nftables::store::StoreFirewall;
-pub use ops::cluster::delegation::commit_for;
-pub use ops::cluster::eviction::{announce_removal, isolate_host, record_owners, unregister_host};
-pub use ops::cluster::transfer;
-pub use ops::diagnosis::Diagnosis;
-pub use ops::diagnosis::tunnel::{Demand, Tunnels};
-pub use ops::docker::binding::is_relay_running;
-pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
-pub use ops::docker::network::RuntimeNetwork;
-pub use ops::docker::pool::{Pool, PoolRequest, PoolSource};
-pub use ops::failed_starts::FailedStarts;
-pub use ops::integrity::guard::validate_write;
-pub use ops::local_view::LocalView;
-pub use ops::metrics::{Gauges, LeaseCounts, PoolUsage};
-pub use ops::restored::{STORE_COPY, is_in_cluster_snapshot};
-pub use ops::rootless::Rootless;
-pub use ops::runtime_names::{BoundContainer, BoundNetwork};
 pub use plan::nft::store::StoreAccess;
-pub use registry::pools::PoolId;
-pub use registry::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
-pub use request::caller::Caller;
-pub use schema::epoch::{check_store_format, promote_store};
-pub use schema::export::{describe_unique_key, is_in_use, is_shared_record};
+pub use reconcile::restored::{STORE_COPY, is_in_cluster_snapshot};
+pub use records::export::{describe_unique_key, is_in_use, is_shared_record};
+pub use records::integrity::write_guard::validate_write;
+pub use views::local_view::LocalView;

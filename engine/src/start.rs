@@ -8,30 +8,31 @@ use parking_lot::Mutex;
 use store::Store;
 
 use crate::Error;
-use crate::concurrency::threads::Threads;
+use crate::cluster::epoch::epoch_guard;
+use crate::cluster::epoch::remembered::EpochState;
+use crate::cluster::gossip::GossipSlot;
+use crate::cluster::hosts::{clone_detection, probing, registration};
+use crate::cluster::outage::lookups;
+use crate::cluster::outage::reachability::Reachability;
+use crate::cluster::queries::QuerySlot;
+use crate::cluster::records::ClusterRecords;
+use crate::cluster::sync::watch_scope::Subscription;
+use crate::cluster::sync::{maintenance, ordering, watcher};
 use crate::config::EngineConfig;
-use crate::context::Context;
-use crate::host::addresses;
-use crate::machine::this_host;
-use crate::machine::this_host::ThisHost;
+use crate::context::this_host::ThisHost;
+use crate::context::threads::Threads;
+use crate::context::{Context, this_host};
+use crate::interfaces::host_ip;
 use crate::managers::Manager;
 use crate::managers::set::Managers;
-use crate::messages::gossip::GossipSlot;
-use crate::messages::queries::QuerySlot;
 use crate::nftables::Nftables;
-use crate::ops::cluster::{liveness, lookups, maintenance, registration, sync};
-use crate::ops::integrity::{guard, scan};
-use crate::ops::reconcile::{recover, repair, watch};
-use crate::ops::{load, restored};
 use crate::port_filter::PortFilters;
-use crate::records::Records;
-use crate::records::cluster::epoch::EpochState;
-use crate::records::cluster::reachability::Reachability;
-use crate::records::cluster::{ClusterRecords, clone_detection, epoch_guard, ordering};
+use crate::reconcile::{recover, repair, restored, watch};
+use crate::records::integrity::{scan, write_guard};
 use crate::records::intent::Intents;
 use crate::records::local::LocalRecords;
+use crate::records::{Records, load};
 use crate::registry::Registry;
-use crate::registry::watch_scope::Subscription;
 
 /// The engine's components after construction, before records are loaded or threads are started.
 pub(crate) struct Wiring {
@@ -92,7 +93,7 @@ pub(crate) fn wire(
 
     // The shared store must be reachable only through its guards.
     let settings = Arc::new(EngineConfig { shared: None, ..config.clone() });
-    let local = guard::wrap(Arc::clone(&raw_local));
+    let local = write_guard::wrap(Arc::clone(&raw_local));
     let changes = Arc::default();
     let locks = Arc::default();
     let events = Arc::default();
@@ -113,7 +114,7 @@ pub(crate) fn wire(
         let shared = ordering::wrap(shared, &newer, &epoch);
         Arc::new(ClusterRecords {
             config: Arc::clone(&settings),
-            store: guard::wrap(shared),
+            store: write_guard::wrap(shared),
             kernel: Arc::clone(&kernel),
             local: Arc::clone(&local),
             registry: Arc::clone(&registry),
@@ -161,7 +162,7 @@ pub(crate) fn wire(
 
 /// Loads the registry and brings the kernel in line with it.
 fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterRecords>) -> Result<(), Error> {
-    addresses::refresh_host_addresses(cx)?;
+    host_ip::refresh_host_addresses(cx)?;
     if cluster.is_none() {
         restored::adopt_running_endpoints(cx)?;
     }
@@ -172,7 +173,7 @@ fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterR
     }
 
     match cluster {
-        Some(cluster) => sync::load_shared(cx, managers, cluster)?,
+        Some(cluster) => watcher::load_shared(cx, managers, cluster)?,
         None => load::load_standalone(cx, managers)?,
     }
 
@@ -205,10 +206,10 @@ fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>) -> Result<(), Error> 
         cx.threads.spawn(name, move || work(&context, &managers, &cluster))
     };
 
-    spawn("store-watch", sync::watch_store)?;
+    spawn("store-watch", watcher::watch_store)?;
     spawn("lease", |cx, _, cluster| registration::keep_registered(cx, cluster))?;
     spawn("store-maintain", |cx, _, cluster| maintenance::maintain_store(cx, cluster))?;
-    spawn("liveness", liveness::detect_failures)?;
+    spawn("liveness", probing::detect_failures)?;
     spawn("lookup", |cx, managers, _| lookups::run_lookups(cx, managers))?;
     Ok(())
 }

@@ -8,9 +8,10 @@ use model::{EndpointInterface, MacAddr, MacPolicy, Network};
 
 use crate::Error;
 use crate::addresses::{allocate, docker_assignments, previous, slots};
+use crate::endpoints::request;
+use crate::endpoints::request::EndpointRequest;
 use crate::error::outage::Outage;
-use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, request};
+use crate::registry::Registry;
 
 /// The number of attempts to create a link whose address is in use, possibly by a namespace that is being deleted.
 const LINK_ATTEMPTS: u32 = 100;

@@ -4,12 +4,12 @@ use ledger::{Effect, Input, Keep, Ticket};
 use model::EndpointId;
 use store::{Entry, Txn};
 
-use crate::addresses::slots;
-use crate::concurrency::locks::Lock;
+use crate::addresses::claim_record::Claim;
+use crate::addresses::{claim_record, slots};
 use crate::context::Context;
+use crate::context::locks::Lock;
 use crate::registry::Registry;
-use crate::schema::claim::Claim;
-use crate::schema::{access, claim};
+use crate::schema::access;
 use crate::{Error, schema};
 
 /// How many claims one transaction deletes or rewrites, which leaves room for the removal of an endpoint.
@@ -31,9 +31,11 @@ impl Work {
         let mut local = std::mem::take(&mut self.local);
         for effect in registry.update_ledger(input) {
             match effect {
-                Effect::Save(record) => local = local.put(claim::record_key(&record.place.key), schema::json(&record)),
+                Effect::Save(record) => {
+                    local = local.put(claim_record::record_key(&record.place.key), schema::json(&record))
+                }
                 Effect::Forget(ticket, memory) => {
-                    let key = claim::record_key(&ticket.key);
+                    let key = claim_record::record_key(&ticket.key);
                     local = match memory {
                         Some(record) => local.put(key, schema::json(&record)),
                         None => local.delete(key),

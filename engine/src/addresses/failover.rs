@@ -8,14 +8,15 @@ use std::net::IpAddr;
 
 use model::{Endpoint, MacAddr, Network};
 
-use crate::addresses::hints;
-use crate::context::Context;
+use crate::addresses::{hint_record, hints};
+use crate::cluster::hosts::host_state::HostState;
+use crate::context::events::EventKind;
+use crate::context::{Context, system};
+use crate::endpoints::request;
 use crate::error::outage::Outage;
-use crate::machine::system;
-use crate::messages::events::EventKind;
-use crate::registry::hosts::HostState;
-use crate::registry::{Registry, in_use, request};
-use crate::schema::{access, sticky};
+use crate::networks::in_use;
+use crate::registry::Registry;
+use crate::schema::access;
 use crate::{Error, schema};
 
 /// Releases the endpoints on failed hosts that have one of `addresses` or `mac`, if `network` allows that.
@@ -73,7 +74,7 @@ fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Err
     // Remember the addresses, so that a container that specifies only some of them gets the others too.
     let departure = hints::departure(&cx.registry.lock(), network, holder, system::now());
     let txn = schema::delete_endpoint(network, holder).absent(schema::host_key(&holder.host));
-    let txn = sticky::add(txn, &network.id, departure.as_ref());
+    let txn = hint_record::add(txn, &network.id, departure.as_ref());
     let failed = cx.records.failed("take over the addresses of container", holder.display_name());
     let committed = access::unless_conflict(cx.store.commit(txn)).map_err(failed)?;
     if committed.is_none() {

@@ -1,4 +1,5 @@
-//! Exchanges previous assignments with other hosts and with backups, through the records of [`crate::schema::sticky`].
+//! Exchanges previous assignments with other hosts and with backups, through the records of
+//! [`crate::addresses::hint_record`].
 //!
 //! Each record becomes an input of the ledger. [`Hints`] lists the records only to bound their number.
 
@@ -10,12 +11,12 @@ use ledger::{Input, Place, PreviousAssignment};
 use model::{Endpoint, EndpointInterface, Network, NetworkId, Timestamp};
 use store::{Entry, Txn};
 
+use crate::addresses::hint_record::{self, Departure};
 use crate::addresses::{choice, slots};
+use crate::cluster::epoch::epoch_keys::MAX_SHARED_OPERATIONS;
 use crate::context::Context;
 use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::schema::epoch::MAX_SHARED_OPERATIONS;
-use crate::schema::sticky::{self, Departure};
 use crate::{Error, schema};
 
 /// The maximum number of a container's own older records that one removal deletes.
@@ -69,7 +70,7 @@ pub(crate) fn departure(
     endpoint: &Endpoint,
     now: Timestamp,
 ) -> Option<Departure> {
-    let (key, assignment) = sticky::assignment_of(network, endpoint, now)?;
+    let (key, assignment) = hint_record::assignment_of(network, endpoint, now)?;
     let others = registry.hints.on(&network.id).filter(|(other, _)| *other != key);
 
     let mut evicted = Vec::new();
@@ -108,7 +109,7 @@ fn is_taken_over(registry: &Registry, network: &Network, key: &str, record: &Pre
         .iter()
         .flat_map(|address| registry.endpoints.with(Key::Address(*address)))
         .filter(|user| user.network == network.id)
-        .filter_map(|user| sticky::assignment_of(network, user, record.released))
+        .filter_map(|user| hint_record::assignment_of(network, user, record.released))
         .any(|(own, _)| own == key)
 }
 
@@ -124,7 +125,7 @@ pub(crate) fn remember(registry: &mut Registry, network: &NetworkId, departure: 
 pub(crate) fn load<'a>(registry: &mut Registry, records: impl Iterator<Item = (&'a str, &'a [u8])>) {
     let mut read: Vec<(NetworkId, &str, PreviousAssignment)> = Vec::new();
     for (key, value) in records {
-        match (sticky::parse_key(key), schema::read(key, value)) {
+        match (hint_record::parse_key(key), schema::read(key, value)) {
             (Some((network, name)), Ok(assignment)) => read.push((network, name, assignment)),
             (_, Err(error)) => tracing::error!(%error, "skipping invalid record of a previous address assignment"),
             (None, _) => {}
@@ -174,7 +175,7 @@ pub(super) fn places(network: &Network, assignment: &PreviousAssignment) -> Vec<
 
 /// Deletes the records of a removed network. If this fails, the next audit deletes them.
 pub(crate) fn delete_all(cx: &Context, network: &NetworkId) {
-    let listed = cx.store.list(&sticky::prefix(network));
+    let listed = cx.store.list(&hint_record::prefix(network));
     let removed = listed.and_then(|(entries, _)| remove_records(cx, entries.iter()));
     if let Err(error) = removed {
         tracing::info!(%network, %error, "failed to remove previous address assignments");
@@ -188,7 +189,7 @@ pub(crate) fn delete_orphans(cx: &Context, entries: &[Entry]) -> Result<(), Erro
         entries.iter().filter_map(|entry| schema::keys::network_id(&entry.key)).collect();
     let orphans = entries
         .iter()
-        .filter(|entry| sticky::parse_key(&entry.key).is_some_and(|(network, _)| !networks.contains(&network)));
+        .filter(|entry| hint_record::parse_key(&entry.key).is_some_and(|(network, _)| !networks.contains(&network)));
     remove_records(cx, orphans).map_err(Error::store("remove", "expired sticky addresses"))
 }
 

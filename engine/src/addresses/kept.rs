@@ -7,8 +7,7 @@ use ledger::{Input, Keep, Slot};
 use model::{Network, NetworkId, Runtime};
 
 use crate::addresses::{claims, recall};
-use crate::context::Context;
-use crate::machine::system;
+use crate::context::{Context, system};
 use crate::registry::Registry;
 use crate::{Error, schema};
 

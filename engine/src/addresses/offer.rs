@@ -13,12 +13,12 @@ use store::Txn;
 use crate::addresses::shortage::Shortage;
 use crate::addresses::{allocate, choice, claims, docker_assignments, failover, previous, recall, reuse, slots};
 use crate::context::Context;
-use crate::managers::probe::addresses;
+use crate::endpoints::request::EndpointRequest;
+use crate::endpoints::{detach, teardown};
+use crate::managers::probe::address_check;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::{detach, teardown};
 use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::registry::request::EndpointRequest;
 use crate::{Error, schema};
 
 /// The maximum number of dynamic addresses to try when other hosts claim them first.
@@ -222,7 +222,7 @@ fn choose(
 
 fn await_final_probe(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
     let Some(probe) = managers.probe.send_final_probe(cx, network, &[address])? else { return Ok(()) };
-    addresses::check_final_probe(cx, network, &probe, None, FINAL_PROBE_TIMEOUT)
+    address_check::check_final_probe(cx, network, &probe, None, FINAL_PROBE_TIMEOUT)
 }
 
 /// Claims an offered address under the conditions of `guard`, unless it is held. Returns `false` after a conflict.

@@ -7,8 +7,9 @@ use model::{Endpoint, MacAddr, Network, Runtime};
 
 use crate::Error;
 use crate::addresses::{choice, docker_assignments};
-use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, request};
+use crate::endpoints::request;
+use crate::endpoints::request::EndpointRequest;
+use crate::registry::Registry;
 
 /// Fails if a rootless endpoint has the static address of a stopped container that is not its user's.
 pub(crate) fn reject_foreign_addresses(

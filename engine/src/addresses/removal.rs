@@ -5,13 +5,13 @@ use model::{Endpoint, EndpointId, Network};
 use store::Pending;
 
 use crate::addresses::claims::Work;
-use crate::addresses::{choice, claims, hints, previous, slots};
-use crate::context::Context;
-use crate::host::obsolete;
-use crate::machine::system;
-use crate::registry::{Registry, runtime_networks};
-use crate::schema::sticky::Departure;
-use crate::schema::{access, sticky};
+use crate::addresses::hint_record::Departure;
+use crate::addresses::{choice, claims, hint_record, hints, previous, slots};
+use crate::cluster::records::obsolete;
+use crate::context::{Context, system};
+use crate::docker::runtime_networks;
+use crate::registry::Registry;
+use crate::schema::access;
 use crate::{Error, schema};
 
 /// Removes `endpoint`, whose addresses stay in use until `unlink` has deleted its interfaces. `has_run` is false after
@@ -43,7 +43,7 @@ pub(crate) fn remove_endpoint(
     if let Some(key) = cx.records.local_copy_key(endpoint) {
         work.local = work.local.delete(key);
     }
-    let txn = sticky::add(schema::delete_record_and_name(network, endpoint), &network.id, departure.as_ref());
+    let txn = hint_record::add(schema::delete_record_and_name(network, endpoint), &network.id, departure.as_ref());
     let txn = work.prepare(cx, txn).map_err(Error::store("delete the record of container", endpoint.display_name()))?;
 
     let mut is_deleted = false;

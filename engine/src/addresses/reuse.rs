@@ -8,13 +8,13 @@ use ledger::{Holder, Input, PreviousAssignment, Rank, Recall};
 use model::{Endpoint, HostId, MacAddr, Network, Runtime};
 
 use crate::addresses::{choice, claims, hints, previous, recall};
-use crate::context::Context;
-use crate::host::links::ADDRESS_IN_USE;
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::endpoints::request;
+use crate::endpoints::request::EndpointRequest;
+use crate::interfaces::links::ADDRESS_IN_USE;
 use crate::managers::set::Managers;
+use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, request};
 use crate::{Error, schema};
 
 /// How long a Nomad allocation waits for the detach of the one that it may be replacing to begin, and to finish.

@@ -7,10 +7,10 @@ use ledger::{Input, OwnClaim, Place, Proof, Slot, Ticket};
 use model::{Endpoint, HostId, Network};
 use store::{Change, Entry, Txn};
 
-use crate::addresses::choice;
+use crate::addresses::claim_record::Claim;
+use crate::addresses::{choice, claim_record};
 use crate::registry::Registry;
 use crate::registry::phase::Phase;
-use crate::schema::claim::Claim;
 use crate::{Error, addresses, schema};
 
 pub(crate) fn place(network: &Network, address: IpAddr) -> Place {
@@ -57,7 +57,7 @@ pub(crate) fn observe(registry: &mut Registry, host: &HostId, entry: &Entry, as_
     let Entry { key, value, revision } = entry;
     let as_of = as_of.max(*revision);
     // No ledger can give up the claim of a host's own address, so it counts only while this host uses that address.
-    let is_hosts = registry.ledger().get(key).is_some_and(addresses::host::is_user_of);
+    let is_hosts = registry.ledger().get(key).is_some_and(addresses::host_claims::is_user_of);
     let claim = Claim::read(value).filter(|claim| is_hosts || claim.host_access.is_none());
     let own = claim.as_ref().filter(|claim| claim.host == *host);
     let own = own.map(|claim| OwnClaim { revision: *revision, recall: claim.recall });
@@ -88,7 +88,7 @@ pub(crate) fn observe_all(registry: &mut Registry, host: &HostId, entries: &[Ent
     let mut missing: BTreeSet<String> = registry.ledger().slots().map(|slot| slot.place.key.clone()).collect();
     for entry in entries {
         let is_known = missing.remove(&entry.key);
-        if is_known || schema::claim::belongs_to(&entry.value, host) {
+        if is_known || claim_record::belongs_to(&entry.value, host) {
             observe(registry, host, entry, revision);
         }
     }
@@ -133,7 +133,7 @@ pub(crate) fn may_have_unknown_user(registry: &Registry, key: &str) -> bool {
 
 /// Returns the addresses that are due and can be flushed now. A claim must outlive every record with its address.
 pub(crate) fn due(registry: &Registry) -> impl Iterator<Item = &Slot> {
-    registry.ledger().due().filter(|slot| !addresses::host::is_user_of(slot) && can_flush(registry, &slot.place))
+    registry.ledger().due().filter(|slot| !addresses::host_claims::is_user_of(slot) && can_flush(registry, &slot.place))
 }
 
 fn can_flush(registry: &Registry, place: &Place) -> bool {

@@ -7,10 +7,10 @@ use kernel::KernelEvent;
 use model::Network;
 use plan::LinkInfo;
 
+use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
-use crate::host::links;
+use crate::interfaces::links;
 use crate::managers::{Manager, Repair};
-use crate::registry::excluded_addresses;
 
 pub(crate) struct BondManager;
 

@@ -12,14 +12,15 @@ use plan::port_filter::Role;
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links::ADDRESS_IN_USE;
-use crate::host::port_filter::PortPlan;
-use crate::host::{guard, links, port_filter};
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::endpoints::guards;
+use crate::interfaces::links;
+use crate::interfaces::links::ADDRESS_IN_USE;
 use crate::managers::Manager;
 use crate::managers::dns::Leases;
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
-use crate::port_filter::{Interface, PortId, Segment};
+use crate::port_filter::protect::PortPlan;
+use crate::port_filter::{Interface, PortId, Segment, protect};
 
 /// How often to try while the endpoint's MAC address is in use, as it is by the DHCP client's departing interface.
 const UPLINK_ATTEMPTS: u32 = 100;
@@ -41,8 +42,8 @@ impl GuardManager {
     }
 
     fn try_converge(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), kernel::Error> {
-        let Some([uplink, port]) = guard::guard_links(cx, network, endpoint) else { return Ok(()) };
-        let netns = guard::guard_netns(cx, &endpoint.id)?;
+        let Some([uplink, port]) = guards::guard_links(cx, network, endpoint) else { return Ok(()) };
+        let netns = guards::guard_netns(cx, &endpoint.id)?;
 
         let leased = self.leases.address6_of(&endpoint.id).map(Into::into);
         // The caller's copy may predate a change of the leased address.
@@ -61,7 +62,7 @@ impl GuardManager {
             return Ok(());
         }
 
-        port_filter::protect_port(cx, endpoint, PortPlan::in_guard(&netns, network, &current, port.clone()))?;
+        protect::protect_port(cx, endpoint, PortPlan::in_guard(&netns, network, &current, port.clone()))?;
         links::converge_port(cx, &netns, &port)
     }
 }
@@ -72,7 +73,7 @@ fn failed(endpoint: &Endpoint) -> impl FnOnce(kernel::Error) -> Error {
 
 /// Returns the operations that would repair a guard's `links`. The endpoint's own check reports a missing port.
 fn drift(cx: &Context, endpoint: &Endpoint, links: &[LinkPlan]) -> Result<Vec<plan::Op>, kernel::Error> {
-    let observed = cx.kernel.observe(&guard::guard_netns(cx, &endpoint.id)?, None)?;
+    let observed = cx.kernel.observe(&guards::guard_netns(cx, &endpoint.id)?, None)?;
 
     let mut ops = Vec::new();
     for plan in links {
@@ -91,7 +92,7 @@ impl Manager for GuardManager {
             return Ok(());
         }
 
-        cx.kernel.create_namespace(&guard::guard_path(cx, &endpoint.id), false).map_err(failed(endpoint))?;
+        cx.kernel.create_namespace(&guards::guard_path(cx, &endpoint.id), false).map_err(failed(endpoint))?;
         for _ in 1..UPLINK_ATTEMPTS {
             match self.try_converge(cx, network, endpoint) {
                 Err(error) if error.errno() == Some(ADDRESS_IN_USE) => std::thread::sleep(RETRY_DELAY),
@@ -115,7 +116,7 @@ impl Manager for GuardManager {
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let mut findings = Vec::new();
         for endpoint in endpoints {
-            let Some(links) = guard::guard_links(cx, network, endpoint) else { continue };
+            let Some(links) = guards::guard_links(cx, network, endpoint) else { continue };
             let problem = match drift(cx, endpoint, &links) {
                 Ok(ops) if ops.is_empty() => continue,
                 Ok(ops) => {

@@ -33,11 +33,11 @@ use model::view::{EndpointView, Finding, NetworkView};
 use model::{Endpoint, EndpointId, Network, NetworkId};
 
 use crate::Error;
+use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::host::sandbox::SandboxLinks;
+use crate::endpoints::sandbox::SandboxLinks;
 use crate::registry::Registry;
 use crate::registry::change::Change;
-use crate::registry::watch_scope::Subscription;
 
 /// An object that a manager asks the engine to reconcile.
 pub(crate) enum Repair {

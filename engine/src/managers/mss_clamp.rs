@@ -13,8 +13,9 @@ use plan::nft::{Element, mss_clamp};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox::{EgressLink, SandboxLinks};
-use crate::host::{netns, persist, sandbox};
+use crate::endpoints::sandbox::{EgressLink, SandboxLinks};
+use crate::endpoints::{persist, sandbox};
+use crate::interfaces::namespaces;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::nftables::Owner;
 
@@ -103,7 +104,7 @@ impl Manager for MssClampManager {
 
     /// Loads the table early, because the container starts right after Docker has created its link.
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if plan::overlay::has_egress(network) && netns::netns_of(&endpoint.attachment) == Netns::Host {
+        if plan::overlay::has_egress(network) && namespaces::netns_of(&endpoint.attachment) == Netns::Host {
             self.clamped.lock().set_link(cx, &endpoint.id, None);
         }
         Ok(())

@@ -10,13 +10,13 @@ use model::{Endpoint, FindingCode, Network, Problem, Subject};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::port_filter::PortPlan;
-use crate::host::{guard, port_filter};
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::endpoints::guards;
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
-use crate::port_filter::{PortId, Segment};
+use crate::port_filter::protect::PortPlan;
+use crate::port_filter::{PortId, Segment, protect};
 use crate::registry::Registry;
 
 pub(crate) struct PortFilterManager {
@@ -31,8 +31,8 @@ impl PortFilterManager {
     /// Returns the plans of an endpoint's ports.
     fn port_plans(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Vec<PortPlan> {
         let mut plans = Vec::new();
-        if let Some([.., port]) = guard::guard_links(cx, network, endpoint)
-            && let Ok(netns) = guard::guard_netns(cx, &endpoint.id)
+        if let Some([.., port]) = guards::guard_links(cx, network, endpoint)
+            && let Ok(netns) = guards::guard_netns(cx, &endpoint.id)
         {
             plans.push(PortPlan::in_guard(&netns, network, endpoint, port));
         }
@@ -146,7 +146,7 @@ impl Manager for PortFilterManager {
         for endpoint in &endpoints {
             for plan in self.port_plans(cx, network, endpoint) {
                 let failed = Error::kernel("update the filter of container", endpoint.display_name());
-                port_filter::protect_port(cx, endpoint, plan).map_err(failed)?;
+                protect::protect_port(cx, endpoint, plan).map_err(failed)?;
             }
         }
         Ok(())
@@ -186,7 +186,7 @@ impl Manager for PortFilterManager {
             }
         }
 
-        if let Some(problem) = port_filter::check(cx, &ports, code) {
+        if let Some(problem) = protect::check(cx, &ports, code) {
             found.push(
                 problem.into_finding(if is_overlay { Subject::Overlay } else { Subject::Network }, &network.name),
             );
@@ -205,10 +205,10 @@ mod tests {
     use plan::shaping::{Change, Hook};
 
     use super::*;
-    use crate::host::netns;
-    use crate::ops::reconcile::check::audit_host;
-    use crate::ops::reconcile::repair::reconcile_all;
-    use crate::testing::host::TestHost;
+    use crate::diagnosis::check::audit_host;
+    use crate::interfaces::namespaces;
+    use crate::reconcile::repair::reconcile_all;
+    use crate::testing::test_host::TestHost;
 
     fn findings(host: &TestHost) -> Vec<FindingCode> {
         audit_host(&host.engine.cx, &host.engine.managers).unwrap().iter().map(|finding| finding.code).collect()
@@ -279,7 +279,7 @@ mod tests {
         for has_bpf in [true, false] {
             let host = start_host(has_bpf);
             let endpoint = host.attach(&host.network("overlay", "n", &[]), "a");
-            assert_eq!(offloads(&host, &netns::netns_of(&endpoint.attachment)), [has_bpf; 2]);
+            assert_eq!(offloads(&host, &namespaces::netns_of(&endpoint.attachment)), [has_bpf; 2]);
             assert_eq!(findings(&host), []);
             let warned = warning(&host.engine.cx).map(|finding| finding.code);
             assert_eq!(warned, (!has_bpf).then_some(FindingCode::PortFilterUnavailable));

@@ -13,10 +13,11 @@ use plan::{LinkTag, ObservedKind, ports};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox::SandboxLinks;
-use crate::host::{netns, sandbox};
+use crate::diagnosis::findings;
+use crate::endpoints::sandbox;
+use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::namespaces;
 use crate::managers::{Manager, SandboxNeed};
-use crate::messages::findings;
 use crate::nftables::Owner;
 
 pub(crate) struct PortManager;
@@ -48,7 +49,7 @@ impl Manager for PortManager {
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        let netns = netns::netns_of(&endpoint.attachment);
+        let netns = namespaces::netns_of(&endpoint.attachment);
         if !may_translate(network, endpoint) || netns == Netns::Host {
             return Ok(());
         }

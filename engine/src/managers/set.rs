@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::managers::bandwidth::BandwidthManager;
 use crate::managers::board::Board;
 use crate::managers::bonds::BondManager;
-use crate::managers::dhcp::{DhcpManager, keys};
+use crate::managers::dhcp::{DhcpManager, lease_keys};
 use crate::managers::dns::DnsManager;
 use crate::managers::egress::{EgressManager, subnets};
 use crate::managers::floating::FloatingManager;
@@ -29,7 +29,7 @@ use crate::managers::route_export::RouteExportManager;
 use crate::managers::routes::RouteManager;
 use crate::managers::stats::StatsManager;
 use crate::managers::wireguard::WireguardManager;
-use crate::managers::wireguard::underlay::WireguardUnderlay;
+use crate::managers::wireguard::encrypted_underlay::WireguardUnderlay;
 use crate::managers::{Manager, wireguard};
 
 /// All managers. The named fields are for feature-specific calls, such as obtaining a DHCP lease.
@@ -180,7 +180,7 @@ impl Managers {
 
 /// Validates a record that belongs to a manager. Accepts keys that no manager owns.
 pub(crate) fn validate_manager_record(key: &str, value: &[u8]) -> Result<(), Error> {
-    keys::validate_lease_record(key, value)?;
+    lease_keys::validate_lease_record(key, value)?;
     wireguard::record::validate_encryption_record(key, value)?;
     record::validate_policy_record(key, value)?;
     subnets::validate_prefixes(key, value)

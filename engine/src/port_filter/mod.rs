@@ -6,7 +6,8 @@
 //! Each engine fills the maps of its own program. The ports keep the program of the previous one until
 //! [`PortFilters::take_over`], so a restart and an upgrade are the same thing, and neither loses a packet.
 
-mod ports;
+mod port_entries;
+pub(crate) mod protect;
 mod state;
 
 use std::collections::BTreeSet;

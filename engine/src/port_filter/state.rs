@@ -8,7 +8,7 @@ use kernel::{Error, Kernel, PortFilter};
 use plan::Neighbor;
 use plan::port_filter::maps::{self, Entries, Key};
 
-use crate::port_filter::ports::Port;
+use crate::port_filter::port_entries::Port;
 use crate::port_filter::{PortId, Readiness, Segment};
 
 pub(super) struct State {

@@ -17,7 +17,7 @@ use model::{Endpoint, EndpointId, Network, NetworkId, ProvisionedLink, Sandbox, 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::system;
+use crate::context::system;
 use crate::{Error, schema};
 
 /// Directory mode that keeps command lines readable only by root, regardless of the umask.

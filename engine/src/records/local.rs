@@ -6,8 +6,7 @@ use model::view::StoreState;
 use model::{HostId, Network, NetworkId, ProvisionedLink, Vni};
 use store::{Entry, Pending, Store};
 
-use crate::records::{Records, store_health};
-use crate::schema::export;
+use crate::records::{Records, export, store_health};
 use crate::{Error, schema};
 
 /// The [`Records`] of a host that is the only writer of its store.

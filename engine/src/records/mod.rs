@@ -7,9 +7,15 @@
 //! | single host | immediately, because the registry decides | after the local commit |
 //! | cluster | after the shared store's commit | after the local copy's commit |
 //! | cluster during an outage | immediately, but only those that this host holds | after the local copy's commit |
+//!
+//! [`local`] implements it for a single host, and [`crate::cluster::records`] for a cluster. [`load`] reads the
+//! embedded store at startup, [`intent`] makes operations recoverable after a crash, and [`integrity`] keeps invalid
+//! records out. [`crate::schema`] defines the keys and values.
 
-pub(crate) mod cluster;
+pub(crate) mod export;
+pub(crate) mod integrity;
 pub(crate) mod intent;
+pub(crate) mod load;
 pub(crate) mod local;
 
 use std::borrow::Cow;
@@ -20,8 +26,8 @@ use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, T
 use store::{Entry, Pending, Store};
 
 use crate::Error;
+use crate::context::system;
 use crate::error::outage::Outage;
-use crate::machine::system;
 
 /// Detaches an endpoint whose lock the caller holds.
 pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;
@@ -184,7 +190,7 @@ pub(crate) trait Records: Send + Sync {
 }
 
 /// Returns the reachability that the store's own client reports.
-fn store_health(store: &dyn Store) -> StoreState {
+pub(crate) fn store_health(store: &dyn Store) -> StoreState {
     let health = store.health();
     let since = timestamp_of(health.since);
     if health.reachable {
@@ -195,7 +201,7 @@ fn store_health(store: &dyn Store) -> StoreState {
     StoreState::Unreachable { since, reason }
 }
 
-fn timestamp_of(instant: Instant) -> Timestamp {
+pub(crate) fn timestamp_of(instant: Instant) -> Timestamp {
     let elapsed_ms = u64::try_from(instant.elapsed().as_millis()).unwrap_or(u64::MAX);
     Timestamp(system::now().0.saturating_sub(elapsed_ms))
 }

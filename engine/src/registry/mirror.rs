@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
     use crate::registry::phase::Phase;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     #[test]
     fn update_reads_only_changed_endpoints_unless_it_fell_behind() {

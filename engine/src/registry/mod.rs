@@ -1,41 +1,20 @@
 //! The engine's in-memory state: indexed store records and the IP address allocator.
 //!
 //! Nothing here performs I/O. Never hold the registry lock across a call to the kernel or the store.
+//!
+//! This folder has the networks, the endpoints and the feed of their changes ([`change`]). Start with [`Registry`]. A
+//! field that belongs to one topic is defined in that topic's folder, as in [`crate::addresses::state`], and the same
+//! rules apply to it.
 
-pub(crate) mod address_space;
-mod addresses;
-pub(crate) mod announced;
-pub(crate) mod apply;
-mod apply_hosts;
 pub(crate) mod change;
-mod contention;
 pub(crate) mod endpoints;
-pub(crate) mod excluded_addresses;
-pub(crate) mod hosts;
-pub(crate) mod in_use;
 pub(crate) mod index;
-pub(crate) mod learned_subnets;
-pub(crate) mod liveness;
 pub(crate) mod mirror;
-pub(crate) mod needed_networks;
-pub(crate) mod network_record;
-mod networks;
-pub(crate) mod orphans;
-pub(crate) mod overlay_hosts;
-pub(crate) mod pending_updates;
+pub(crate) mod networks;
 pub(crate) mod phase;
-pub(crate) mod pools;
-pub(crate) mod quarantine;
+pub(crate) mod reference;
 mod remote;
-pub(crate) mod request;
-pub(crate) mod runtime_networks;
-pub(crate) mod runtimes;
 mod sandboxes;
-mod sweep;
-mod sync;
-pub(crate) mod trust;
-pub(crate) mod updates;
-pub(crate) mod watch_scope;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -47,28 +26,29 @@ use model::{Endpoint, EndpointId, Host, HostId, LinkName, Network, NetworkId, Pa
 
 use crate::addresses::hints::Hints;
 use crate::addresses::slots;
-use crate::machine::system;
-use crate::machine::this_host::ThisHost;
-use crate::registry::addresses::Addresses;
-use crate::registry::announced::AnnouncedEndpoints;
+use crate::addresses::state::allocator::Addresses;
+use crate::addresses::state::contention::Contention;
+use crate::addresses::state::overlay_hosts::OverlayHosts;
+use crate::addresses::state::pools;
+use crate::cluster::hosts::host_state::HostState;
+use crate::cluster::hosts::liveness::Lease;
+use crate::cluster::outage::announced::AnnouncedEndpoints;
+use crate::cluster::sync::progress::SyncState;
+use crate::cluster::sync::sweep::SweepSchedule;
+use crate::cluster::sync::trust;
+use crate::context::system;
+use crate::context::this_host::ThisHost;
+use crate::docker::runtimes::RuntimeObjects;
+use crate::networks::update::pending_updates::PendingUpdates;
+use crate::reconcile::orphaned_links::OrphanedLinks;
+use crate::records::integrity::quarantine::Quarantine;
 use crate::registry::change::{Change, ChangeFeed};
-use crate::registry::contention::Contention;
 use crate::registry::endpoints::LocalEndpoints;
-use crate::registry::hosts::HostState;
 use crate::registry::index::Key;
-use crate::registry::liveness::Lease;
 use crate::registry::networks::KnownNetworks;
-use crate::registry::orphans::OrphanedLinks;
-use crate::registry::overlay_hosts::OverlayHosts;
-use crate::registry::pending_updates::PendingUpdates;
 use crate::registry::phase::Phase;
-use crate::registry::quarantine::Quarantine;
 use crate::registry::remote::RemoteEndpoints;
-use crate::registry::runtimes::RuntimeObjects;
 use crate::registry::sandboxes::Sandboxes;
-use crate::registry::sweep::SweepSchedule;
-use crate::registry::sync::SyncState;
-use crate::request::reference;
 use crate::{Error, ObjectKind, schema};
 
 /// The arguments with which to repeat the teardown of an endpoint.
@@ -119,7 +99,7 @@ pub(crate) struct Registry {
     pub(crate) runtimes: RuntimeObjects,
     pub(crate) orphans: OrphanedLinks,
     pub(crate) quarantine: Quarantine,
-    changes: Arc<ChangeFeed>,
+    pub(crate) changes: Arc<ChangeFeed>,
 }
 
 impl Registry {

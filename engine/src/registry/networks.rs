@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ipam::AddressSpace;
 use model::{Name, Network, NetworkId, Problem};
 
+use crate::Error;
+use crate::addresses::state::pools;
 use crate::registry::phase::Phase;
+use crate::schema::validate;
 
 #[derive(Debug, Clone)]
 struct KnownNetwork {
@@ -31,7 +35,7 @@ impl KnownNetworks {
         self.all.insert(id, KnownNetwork { network, phase, revision: None, problem: None });
     }
 
-    pub(super) fn rename(&mut self, id: &NetworkId, name: &Name) {
+    pub(crate) fn rename(&mut self, id: &NetworkId, name: &Name) {
         let Some(known) = self.all.get_mut(id) else { return };
         self.names.remove(known.network.name.as_str());
         self.names.insert(name.to_string(), id.clone());
@@ -132,4 +136,13 @@ impl KnownNetworks {
         known.problem = problem;
         is_changed
     }
+}
+
+/// Reads a network record, and checks that the allocator accepts its subnets.
+pub(crate) fn load_record(key: &str, value: &[u8]) -> Result<Network, Error> {
+    let network = validate::network(key, value)?;
+    AddressSpace::default()
+        .add_network(network.name.clone(), &pools::pools(&network))
+        .map_err(|error| Error::record(key, &error.to_string()))?;
+    Ok(network)
 }

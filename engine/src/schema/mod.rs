@@ -5,13 +5,14 @@
 //! - `network/<nid>/` and `endpoint/<nid>/<eid>/` follow libnetwork's layout.
 //! - `network-name/<name>/`, `endpoint-name/<nid>/<name>/`, `claim/<subnet>/<address>/` and `vni/<vni>/` enforce
 //!   uniqueness, because they are created only if absent.
-//! - `endpoint-mac/<nid>/<mac>/` does the same for some MAC addresses. See [`ownership`].
+//! - `endpoint-mac/<nid>/<mac>/` does the same for some MAC addresses. See [`crate::addresses::ownership`].
 //! - `address-space/` is rewritten with each new network, so that hosts cannot race to create overlapping subnets.
 //! - `host-access/<nid>/<hid>/` holds a host's host-access addresses.
 //! - `sticky/<nid>/<address>/` holds the addresses of a removed endpoint.
 //! - `host/<hid>/` is a host's leased registration, and `known-host/<hid>/` is its persistent record.
 //! - `removed-host/<hid>/` marks a host as evicted until that host has processed the eviction.
-//! - `epoch/`, `last-write/` and `host-epoch/<hid>/` identify the store and reveal a restore. See [`epoch`].
+//! - `epoch/`, `last-write/` and `host-epoch/<hid>/` identify the store and reveal a restore. See
+//!   [`crate::cluster::epoch::epoch_keys`].
 //!
 //! Other topics add these shared keys:
 //!
@@ -33,16 +34,10 @@
 //! | The shared store's copy | `cache/`, `cache-revision/`, `cache-complete/`, `known-epoch/`, `policy-fallback/` |
 
 pub(crate) mod access;
-pub(crate) mod claim;
-pub(crate) mod epoch;
-pub(crate) mod export;
 pub(crate) mod host_addresses;
 pub(crate) mod keys;
 pub(crate) mod network;
-pub(crate) mod origin;
-pub(crate) mod ownership;
 pub(crate) mod rewrite;
-pub(crate) mod sticky;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod validate;
@@ -59,7 +54,8 @@ use serde::{Deserialize, Serialize};
 use store::{Entry, LeaseId, Store, Txn};
 
 use crate::Error;
-use crate::schema::claim::Claim;
+use crate::addresses::claim_record::Claim;
+use crate::addresses::{claim_record, ownership};
 
 pub(crate) const NETWORK_HOLDS: &str = "network-hold/";
 /// Prefix of the cached snapshot of the shared store, in the local store.
@@ -296,7 +292,7 @@ pub(crate) fn reuse_claims<'a>(mut txn: Txn, host: &HostId, stored: impl Fn(&str
     for condition in &mut txn.conditions {
         if condition.key().starts_with(CLAIMS)
             && let Some(entry) = stored(condition.key())
-            && claim::belongs_to(&entry.value, host)
+            && claim_record::belongs_to(&entry.value, host)
         {
             *condition = store::Condition::Revision(entry.key.clone(), entry.revision);
         }

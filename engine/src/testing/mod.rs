@@ -1,4 +1,4 @@
 //! Fixtures for the unit tests of managers and operations.
 
-pub(crate) mod context;
-pub(crate) mod host;
+pub(crate) mod test_context;
+pub(crate) mod test_host;

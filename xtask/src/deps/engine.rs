@@ -11,9 +11,9 @@ use crate::error::Error;
 /// Words that are restricted, each with the modules that may contain it.
 const RESTRICTED: [(&str, &[&str]); 4] = [
     ("Engine", &["lib", "api", "start"]),
-    ("is_shared", &["records", "start"]),
+    ("is_shared", &["records", "cluster::records", "start"]),
     ("LocalRecords", &["records", "start"]),
-    ("ClusterRecords", &["records", "start", "ops::cluster"]),
+    ("ClusterRecords", &["cluster", "start"]),
 ];
 
 /// The source of each module by its path (`registry::phase`), without tests and comments.
@@ -99,7 +99,7 @@ mod tests {
             "fn f(engine: &Engine) {}",
             "fn f(cluster: &ClusterRecords) {}",
         ] {
-            assert_eq!(check(&[("ops", code)]).len(), 1, "{code}");
+            assert_eq!(check(&[("networks", code)]).len(), 1, "{code}");
         }
     }
 }

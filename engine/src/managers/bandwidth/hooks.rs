@@ -9,12 +9,12 @@ use plan::shaping::{DEVICE_KIND, device_owner, owner};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox;
-use crate::host::sandbox::SandboxLinks;
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::endpoints::sandbox;
+use crate::endpoints::sandbox::SandboxLinks;
 use crate::managers::bandwidth::{BandwidthManager, has_limits};
 use crate::managers::{Manager, Repair, SandboxNeed};
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
 use crate::registry::Registry;
 
 impl Manager for BandwidthManager {

@@ -11,8 +11,9 @@ use plan::{LinkInfo, LinkPlan, ObservedKind};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox::SandboxLinks;
-use crate::host::{guard, netns};
+use crate::endpoints::guards;
+use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::namespaces;
 use crate::managers::bandwidth::{BandwidthManager, has_limits, limits};
 
 impl BandwidthManager {
@@ -25,8 +26,8 @@ impl BandwidthManager {
         links: &SandboxLinks,
     ) -> Result<Vec<(Netns, Shaper)>, kernel::Error> {
         let outside = |port: Option<LinkInfo>| Shaper::for_port(network, endpoint, port.as_ref());
-        if let Some([uplink, port]) = guard::guard_links(cx, network, endpoint) {
-            let guard = guard::guard_netns(cx, &endpoint.id)?;
+        if let Some([uplink, port]) = guards::guard_links(cx, network, endpoint) {
+            let guard = guards::guard_netns(cx, &endpoint.id)?;
             let uplink = find_port(cx, &guard, Some(uplink))?;
             let port = find_port(cx, &guard, Some(port))?;
             let shapers = Shaper::for_guard(network, endpoint, [uplink.as_ref(), port.as_ref()]);
@@ -97,7 +98,7 @@ impl BandwidthManager {
         network: &Network,
         endpoint: &Endpoint,
     ) -> Result<(), kernel::Error> {
-        let sandbox = netns::netns_of(&endpoint.attachment);
+        let sandbox = namespaces::netns_of(&endpoint.attachment);
         let has_sandbox = sandbox != Netns::Host;
         let mut shapers = Vec::new();
         let mut remaining = Vec::new();

@@ -7,10 +7,10 @@ use model::{Endpoint, ErrorCode, FindingCode};
 use plan::LinkInfo;
 use plan::shaping::Change;
 
-use crate::host::netns::netns_of;
-use crate::ops::reconcile::check::audit_host;
-use crate::ops::reconcile::repair::reconcile_all;
-use crate::testing::host::TestHost;
+use crate::diagnosis::check::audit_host;
+use crate::interfaces::namespaces::netns_of;
+use crate::reconcile::repair::reconcile_all;
+use crate::testing::test_host::TestHost;
 
 const LIMITS: [(&str, &str); 2] = [("ingress_rate", "20mbit"), ("egress_rate", "10mbit")];
 

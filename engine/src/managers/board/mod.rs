@@ -14,10 +14,10 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::Error;
 use crate::context::Context;
+use crate::context::events::EventKind;
 use crate::managers::Manager;
 use crate::managers::board::causes::Layout;
 use crate::managers::board::outcome::{Fault, Outcome};
-use crate::messages::events::EventKind;
 
 /// The names of the tests whose results or suspicions the engine records.
 pub mod test_names {
@@ -258,7 +258,7 @@ impl Manager for Board {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     fn blocked() -> Fault {
         Finding::new(FindingCode::VxlanBlocked, Subject::Host, "h1", "blocked").into()

@@ -17,17 +17,17 @@ use model::{
 use plan::LinkInfo;
 use store::Txn;
 
-use crate::context::Context;
-use crate::host::{lan, mac_filter, netns};
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::diagnosis::mac_filter;
+use crate::endpoints::request;
+use crate::endpoints::request::EndpointRequest;
+use crate::interfaces::{lan, namespaces};
 use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::resume::MIN_TIMEOUT;
-use crate::managers::dhcp::{DhcpManager, client, keys, last_lease, release, resume, routes, subnet};
-use crate::registry::request;
-use crate::registry::request::EndpointRequest;
+use crate::managers::dhcp::{DhcpManager, client, last_lease, lease_keys, release, resume, routes, subnet};
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -178,7 +178,7 @@ impl DhcpManager {
         {
             held.clone()
         } else {
-            let netns = netns::netns_of(attachment);
+            let netns = namespaces::netns_of(attachment);
             let holder = request.ip.is_none().then(|| request.holder());
             let name = request.container.name.as_ref().map_or(name.as_str(), Name::as_str);
             let acquisition =
@@ -419,7 +419,7 @@ pub(super) fn save_lease(
     before: Option<&Lease>,
 ) -> Result<(), Error> {
     let record = LeaseRecord { lease: lease.clone(), before: before.cloned() };
-    let txn = Txn::new().put(keys::lease_key(&network.id, id), schema::json(&record));
+    let txn = Txn::new().put(lease_keys::lease_key(&network.id, id), schema::json(&record));
     access::commit_to(&*cx.local, "save the lease of container", id.short(), txn)
 }
 
@@ -445,7 +445,7 @@ pub(super) fn mac_on_lan(
 mod tests {
     use model::{ErrorCode, NetworkSpec};
 
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     fn dhcp_spec(options: &[(&str, &str)]) -> NetworkSpec {
         let options = options.iter().chain(&[("dhcp", "true")]).map(|&(key, value)| (key.into(), value.into()));

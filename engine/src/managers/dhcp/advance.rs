@@ -7,8 +7,7 @@ use std::net::Ipv4Addr;
 
 use model::{MacAddr, NetworkId};
 
-use crate::context::Context;
-use crate::machine::system;
+use crate::context::{Context, system};
 use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::managers::dhcp::{DhcpManager, last_lease};
 

@@ -11,11 +11,9 @@ use model::{
 };
 
 use crate::Error;
-use crate::context::Context;
-use crate::host::mac_filter;
-use crate::machine::system;
-use crate::messages::events::EventKind;
-use crate::messages::findings;
+use crate::context::events::EventKind;
+use crate::context::{Context, system};
+use crate::diagnosis::{findings, mac_filter};
 
 /// Interval at which a running exchange checks whether it was canceled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(250);

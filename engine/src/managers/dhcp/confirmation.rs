@@ -11,9 +11,9 @@ use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Lease, Network, NetworkId, Subject};
 
-use crate::context::Context;
-use crate::host::{lan, mac_filter};
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::diagnosis::mac_filter;
+use crate::interfaces::lan;
 use crate::managers::dhcp::watched_lan::{ParentState, WatchedLan};
 use crate::managers::dhcp::{DhcpManager, watched_lan};
 

@@ -192,8 +192,8 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::registry::request::EndpointRequest;
-    use crate::testing::context::TestContext;
+    use crate::endpoints::request::EndpointRequest;
+    use crate::testing::test_context::TestContext;
 
     #[test]
     fn lease_is_recovered_from_store_and_released_if_attach_never_completed() {

@@ -14,14 +14,14 @@ use model::{Endpoint, Lease6, LeaseClient, NamespaceId, Network, NetworkId, Time
 use plan::{LinkTag, ObservedLink, Op};
 use store::Txn;
 
-use crate::context::Context;
-use crate::host::{guard, lan, netns, sandbox};
-use crate::machine::system;
-use crate::managers::dhcp::keys::LEASES6;
+use crate::context::events::EventKind;
+use crate::context::{Context, system};
+use crate::endpoints::{guards, sandbox};
+use crate::interfaces::{lan, namespaces};
 use crate::managers::dhcp::lease::MAX_SLEEP;
+use crate::managers::dhcp::lease_keys::LEASES6;
 use crate::managers::dhcp::lease6::HeldLease6;
-use crate::managers::dhcp::{DhcpManager, client, keys};
-use crate::messages::events::EventKind;
+use crate::managers::dhcp::{DhcpManager, client, lease_keys};
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -194,13 +194,13 @@ impl DhcpManager {
         let name = endpoint.display_name();
         let assigned = IpNet::V6(Ipv6Net::from(address));
         if link.addresses.contains(&assigned) {
-            let netns = netns::netns_of(&endpoint.attachment);
+            let netns = namespaces::netns_of(&endpoint.attachment);
             let failed = Error::kernel("remove an IPv6 address from container", &name);
             cx.kernel.apply(&netns, LinkTag(link.info.group), &[Op::DelAddress(assigned)]).map_err(failed)?;
         }
-        guard::follow_leased_address(cx, endpoint, Some(address.into()), None)?;
+        guards::follow_leased_address(cx, endpoint, Some(address.into()), None)?;
 
-        let txn = Txn::new().delete(keys::lease6_key(&network.id, &endpoint.id));
+        let txn = Txn::new().delete(lease_keys::lease6_key(&network.id, &endpoint.id));
         access::commit_to(&*cx.local, "delete the lease for", address, txn)?;
         self.endpoints.lock().entry(endpoint.id.clone()).or_default().lease6 = None;
 
@@ -226,7 +226,7 @@ impl DhcpManager {
     /// Adds the leased address to an interface that is new or was recreated. The caller must hold the endpoint's lock.
     pub(super) fn restore_address6(&self, cx: &Context, endpoint: &Endpoint) {
         let Some(held) = self.lease6(&endpoint.id) else { return };
-        if netns::netns_of(&endpoint.attachment) == Netns::Host {
+        if namespaces::netns_of(&endpoint.attachment) == Netns::Host {
             return;
         }
 
@@ -251,7 +251,7 @@ impl DhcpManager {
         let (entries, _) = cx.local.list(LEASES6).map_err(Error::store("list", LEASES6))?;
         for entry in entries {
             let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
-            let Some((network, endpoint)) = keys::parse_lease_key(&entry.key) else { continue };
+            let Some((network, endpoint)) = lease_keys::parse_lease_key(&entry.key) else { continue };
 
             let registry = cx.registry.lock();
             if registry.endpoints.contains_key(&endpoint) {
@@ -277,7 +277,7 @@ fn autoconf_endpoints(cx: &Context, filter: impl Fn(&Endpoint) -> bool) -> Vec<(
         for endpoint in registry.endpoints.on(&network.id) {
             if filter(endpoint)
                 && !registry.endpoints.is_changing(&endpoint.id)
-                && netns::netns_of(&endpoint.attachment) != Netns::Host
+                && namespaces::netns_of(&endpoint.attachment) != Netns::Host
             {
                 endpoints.push((network.clone(), endpoint.clone()));
             }
@@ -287,7 +287,7 @@ fn autoconf_endpoints(cx: &Context, filter: impl Fn(&Endpoint) -> bool) -> Vec<(
 }
 
 fn save_lease6(cx: &Context, endpoint: &Endpoint, lease: &Lease6) -> Result<(), Error> {
-    let record = Txn::new().put(keys::lease6_key(&endpoint.network, &endpoint.id), schema::json(lease));
+    let record = Txn::new().put(lease_keys::lease6_key(&endpoint.network, &endpoint.id), schema::json(lease));
     access::commit_to(&*cx.local, "save the DHCPv6 lease of container", endpoint.display_name(), record)
 }
 
@@ -301,7 +301,7 @@ fn assign_address6(
     before: Option<Ipv6Addr>,
     lease: &Lease6,
 ) -> Result<(), Error> {
-    guard::follow_leased_address(cx, endpoint, before.map(Into::into), Some(lease.address.into()))?;
+    guards::follow_leased_address(cx, endpoint, before.map(Into::into), Some(lease.address.into()))?;
 
     let address = IpNet::V6(Ipv6Net::from(lease.address));
     let mut ops = Vec::new();
@@ -316,7 +316,7 @@ fn assign_address6(
 
     if !ops.is_empty() {
         let failed = Error::kernel("assign an IPv6 address to container", endpoint.display_name());
-        cx.kernel.apply(&netns::netns_of(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
+        cx.kernel.apply(&namespaces::netns_of(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
     }
     Ok(())
 }
@@ -332,8 +332,8 @@ mod tests {
     use testkit::until;
 
     use super::*;
-    use crate::ops::view::objects::endpoint_view;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
+    use crate::views::objects::endpoint_view;
 
     /// Waits for a DHCPv6 lease, then returns the endpoint's SLAAC and DHCPv6 addresses.
     fn advertised(host: &TestHost, endpoint: &Endpoint) -> Vec<String> {

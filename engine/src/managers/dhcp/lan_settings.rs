@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use store::Txn;
 
 use crate::context::Context;
-use crate::managers::dhcp::keys::LAN_SETTINGS;
-use crate::managers::dhcp::{DhcpManager, keys, subnet};
+use crate::managers::dhcp::lease_keys::LAN_SETTINGS;
+use crate::managers::dhcp::{DhcpManager, lease_keys, subnet};
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -67,7 +67,7 @@ impl DhcpManager {
         let value = schema::json(&settings);
         self.lan_settings.lock().insert(network.clone(), Some(settings));
 
-        let key = keys::lan_settings_key(network);
+        let key = lease_keys::lan_settings_key(network);
         if cx.local.get(&key).is_ok_and(|saved| saved.is_some_and(|entry| entry.value == value)) {
             return;
         }
@@ -101,7 +101,7 @@ impl DhcpManager {
     pub(super) fn forget_settings(&self, cx: &Context, is_removed: impl Fn(&NetworkId) -> bool) -> Result<(), Error> {
         let networks: Vec<NetworkId> = self.lan_settings.lock().keys().cloned().collect();
         for network in networks.iter().filter(|network| is_removed(network)) {
-            let txn = Txn::new().delete(keys::lan_settings_key(network));
+            let txn = Txn::new().delete(lease_keys::lan_settings_key(network));
             access::commit_to(&*cx.local, "delete the LAN settings of network", network.short(), txn)?;
             self.lan_settings.lock().remove(network);
             self.doubted_settings.lock().remove(network);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use store::{Entry, MAX_OPERATIONS, Txn};
 
 use crate::context::Context;
-use crate::managers::dhcp::keys;
-use crate::managers::dhcp::keys::LAST_LEASES;
+use crate::managers::dhcp::lease_keys;
+use crate::managers::dhcp::lease_keys::LAST_LEASES;
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -41,7 +41,7 @@ impl LastLease {
 
     /// Extends `txn` to write this record.
     pub(super) fn put(&self, txn: Txn, network: &NetworkId) -> Txn {
-        txn.put(keys::last_lease_key(network, self.lease.client.id), schema::json(self))
+        txn.put(lease_keys::last_lease_key(network, self.lease.client.id), schema::json(self))
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) fn remember_lease(cx: &Context, network: &NetworkId, lease: &Lease) {
 }
 
 pub(super) fn last_lease(cx: &Context, network: &NetworkId, client: MacAddr) -> Result<Option<LastLease>, Error> {
-    let key = keys::last_lease_key(network, client);
+    let key = lease_keys::last_lease_key(network, client);
     let entry = cx.local.get(&key).map_err(Error::store("read", &key))?;
     Ok(entry.and_then(|entry| schema::read(&entry.key, &entry.value).ok()))
 }
@@ -94,7 +94,7 @@ pub(super) fn forget(
     for batch in obsolete.chunks(MAX_OPERATIONS) {
         let mut txn = Txn::new();
         for (network, client) in batch {
-            txn = txn.delete(keys::last_lease_key(network, *client));
+            txn = txn.delete(lease_keys::last_lease_key(network, *client));
         }
         access::commit_to(&*cx.local, "delete", "old DHCP leases", txn)?;
     }

@@ -16,12 +16,11 @@ use ledger::Holder;
 use model::{Endpoint, EndpointId, Lease, Lease6, MacAddr, Network, Runtime};
 use store::Txn;
 
-use crate::context::Context;
-use crate::host::lan;
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::interfaces::lan;
 use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::LeaseRecord;
-use crate::managers::dhcp::{DhcpManager, Stopped, client, keys, last_lease};
+use crate::managers::dhcp::{DhcpManager, Stopped, client, last_lease, lease_keys};
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -59,8 +58,8 @@ impl DhcpManager {
             return Ok(());
         }
 
-        let key = keys::lease_key(&network.id, id);
-        let key6 = keys::lease6_key(&network.id, id);
+        let key = lease_keys::lease_key(&network.id, id);
+        let key6 = lease_keys::lease6_key(&network.id, id);
         let get = |key: &str| cx.local.get(key).map_err(Error::store("read", key));
         let lease6: Option<Lease6> = match get(&key6)? {
             Some(entry) => Some(schema::read(&entry.key, &entry.value)?),
@@ -91,7 +90,7 @@ impl DhcpManager {
                 txn = last.put(txn, &network.id);
             } else {
                 send_release(cx, network, &lease, lease6.as_ref())?;
-                txn = txn.delete(keys::last_lease_key(&network.id, client));
+                txn = txn.delete(lease_keys::last_lease_key(&network.id, client));
             }
         }
         access::commit_to(&*cx.local, "delete the lease for", address, txn)

@@ -12,14 +12,13 @@ use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Proble
 use store::Txn;
 
 use crate::addresses::slots;
-use crate::context::Context;
-use crate::host::lan;
-use crate::machine::system;
+use crate::context::events::EventKind;
+use crate::context::{Context, system};
+use crate::interfaces::lan;
 use crate::managers::board::test_names;
-use crate::managers::dhcp::keys::LEASES;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
-use crate::managers::dhcp::{DhcpManager, acquire, client, keys, last_lease, renewal_request, renumber, routes};
-use crate::messages::events::EventKind;
+use crate::managers::dhcp::lease_keys::LEASES;
+use crate::managers::dhcp::{DhcpManager, acquire, client, last_lease, lease_keys, renewal_request, renumber, routes};
 use crate::registry::Registry;
 use crate::schema::access;
 use crate::{Error, schema};
@@ -32,7 +31,7 @@ impl DhcpManager {
     pub(super) fn load_leases(&self, cx: &Context) -> Result<(), Error> {
         let (entries, _) = cx.local.list(LEASES).map_err(Error::store("list", LEASES))?;
         for entry in entries {
-            let Some((network, endpoint)) = keys::parse_lease_key(&entry.key) else { continue };
+            let Some((network, endpoint)) = lease_keys::parse_lease_key(&entry.key) else { continue };
             let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
 
             let network = {
@@ -293,8 +292,8 @@ pub(crate) mod tests {
     use testkit::until;
 
     use super::*;
-    use crate::ops::view::objects::endpoint_view;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
+    use crate::views::objects::endpoint_view;
 
     /// Creates a host with one DHCP endpoint, and the fake server that leased its address.
     pub(crate) fn leased() -> (TestHost, Endpoint, Arc<Mutex<Server>>) {
@@ -355,7 +354,12 @@ pub(crate) mod tests {
         let (host, endpoint, server) = leased();
         server.lock().unwrap().options = vec![dhcp::fake::DhcpOption::Router(vec![[10, 9, 0, 2].into()])];
         renew_at_age(&host, &endpoint, 1801);
-        let links = host.engine.cx.kernel.observe(&crate::host::netns::netns_of(&endpoint.attachment), None).unwrap();
+        let links = host
+            .engine
+            .cx
+            .kernel
+            .observe(&crate::interfaces::namespaces::netns_of(&endpoint.attachment), None)
+            .unwrap();
         let routers: Vec<_> = links.iter().flat_map(|link| &link.routes).filter_map(|route| route.via).collect();
         assert_eq!(routers, [std::net::IpAddr::from([10, 9, 0, 2])]);
     }
@@ -366,7 +370,7 @@ pub(crate) mod tests {
         for name in ["web", "renamed"] {
             endpoint.container.name = model::Container::field(name);
             let guard = host.engine.cx.locks.endpoint(&endpoint.id);
-            crate::host::persist::rewrite_endpoint(&host.engine.cx, &endpoint, &[]).unwrap();
+            crate::endpoints::persist::rewrite_endpoint(&host.engine.cx, &endpoint, &[]).unwrap();
             drop(guard);
             until!(server.lock().unwrap().hostname.as_deref() == Some(name));
         }

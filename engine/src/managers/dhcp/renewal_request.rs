@@ -11,9 +11,8 @@ use kernel::LanInterface;
 use model::{Endpoint, LeaseClient, Network};
 
 use crate::Error;
-use crate::context::Context;
-use crate::host::lan;
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::interfaces::lan;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{acquire, client, confirmation, subnet};
 

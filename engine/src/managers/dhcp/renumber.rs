@@ -11,11 +11,12 @@ use model::{Endpoint, Lease, Network, Stage};
 
 use crate::addresses::{claims, slots};
 use crate::context::Context;
-use crate::host::{guard, lan, links, netns, persist};
+use crate::context::events::EventKind;
+use crate::endpoints::{guards, persist};
+use crate::interfaces::{lan, links, namespaces};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, acquire, client, routes, subnet};
 use crate::managers::dns::link;
-use crate::messages::events::EventKind;
 use crate::{Error, Kind, schema};
 
 impl DhcpManager {
@@ -189,9 +190,9 @@ fn record_change(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result
 /// Applies the new address and routes to the endpoint's interface. A missing interface is left to reconciliation.
 fn change_link(cx: &Context, network: &Network, from: &Endpoint, to: &Endpoint, resumed: bool) -> Result<(), Error> {
     let failed = Error::kernel("change the address of container", &to.name);
-    guard::follow_leased_address(cx, to, ipv4_address(from), ipv4_address(to))?;
+    guards::follow_leased_address(cx, to, ipv4_address(from), ipv4_address(to))?;
 
-    let netns = netns::netns_of(&to.attachment);
+    let netns = namespaces::netns_of(&to.attachment);
     let plan = plan::endpoint(network, to);
     let tag = plan.link.tag;
     let observed = match cx.kernel.observe(&netns, Some(&[tag])) {
@@ -242,9 +243,9 @@ mod tests {
     use testkit::until;
 
     use crate::managers::dhcp::renewal::tests::{leased, renew_at_age};
-    use crate::ops::view::objects::endpoint_view;
-    use crate::testing::host;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host;
+    use crate::testing::test_host::TestHost;
+    use crate::views::objects::endpoint_view;
 
     /// Makes the server lease the endpoint's address to another client.
     fn reassign_address(server: &Arc<Mutex<Server>>) {
@@ -258,7 +259,7 @@ mod tests {
         let view = endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap();
         assert_eq!(view.addresses, ["10.9.0.101/24".parse().unwrap()]);
         assert_eq!(host.addresses(endpoint), ["10.9.0.101/24"]);
-        assert_eq!(host::claims(&*host.engine.cx.store).unwrap(), ["claim/10.9.0.0_24/10.9.0.101/"]);
+        assert_eq!(test_host::claims(&*host.engine.cx.store).unwrap(), ["claim/10.9.0.0_24/10.9.0.101/"]);
         let registry = host.engine.cx.registry.lock();
         let network = registry.networks.get(&endpoint.network).unwrap();
         assert!(!registry.addresses.has_claim(network, [10, 9, 0, 100].into()));
@@ -277,7 +278,7 @@ mod tests {
         assert_eq!(host.engine.event_counts()[&("endpoint", "renumber")], 1);
         host.detach(&endpoint);
         assert_eq!(server.lock().unwrap().leases.len(), 1);
-        assert!(host::claims(&*host.engine.cx.store).unwrap().is_empty());
+        assert!(test_host::claims(&*host.engine.cx.store).unwrap().is_empty());
     }
 
     /// The second age is past the time at which the client stops extending its lease, and requests it anew.

@@ -9,9 +9,8 @@ use ledger::Holder;
 use model::{FindingCode, Lease, Network, Problem};
 
 use crate::addresses::recall;
-use crate::context::Context;
-use crate::host::addresses;
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::interfaces::host_ip;
 use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, last_lease, static_address, subnet};
@@ -102,7 +101,7 @@ impl DhcpManager {
             return Some(format!("address {address} is assigned to this host on {parent}"));
         }
 
-        if network.settings.host_access && addresses::needed_addresses(cx).contains(&address) {
+        if network.settings.host_access && host_ip::needed_addresses(cx).contains(&address) {
             // The host's traffic for its DNS server or store would go to the container, so always probe first.
             let mut probing = network.clone();
             probing.settings.probe = true;

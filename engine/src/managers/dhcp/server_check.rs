@@ -7,9 +7,9 @@ use dhcp::Goal;
 use kernel::LanInterface;
 use model::{Endpoint, Lease, LeaseClient, Network, Problem, Subject};
 
-use crate::context::Context;
-use crate::host::{lan, mac_filter};
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::diagnosis::mac_filter;
+use crate::interfaces::lan;
 use crate::managers::board::outcome::{Culprit, Fault, Outcome};
 use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;

@@ -10,9 +10,11 @@ use ipnet::{IpNet, Ipv4Net};
 use model::{ErrorCode, Lease, Network, Settings, Subnet};
 use store::Txn;
 
+use crate::addresses::state::address_space::NetworkPlacement;
+use crate::addresses::state::{address_space, learned_subnets, pools};
 use crate::context::Context;
-use crate::registry::address_space::NetworkPlacement;
-use crate::registry::{Registry, address_space, learned_subnets, pools, updates};
+use crate::networks::update::pending_updates;
+use crate::registry::Registry;
 use crate::schema::{rewrite, validate};
 use crate::{Error, schema};
 
@@ -116,7 +118,7 @@ fn reload_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
         let recorded = validate::network(&entry.key, &entry.value)?;
         let mut registry = cx.registry.lock();
         learned_subnets::sync(&mut registry, &recorded);
-        updates::adopt_update(&mut registry, &recorded);
+        pending_updates::adopt_update(&mut registry, &recorded);
     }
     Ok(())
 }
@@ -226,8 +228,8 @@ mod tests {
     use model::{Endpoint, NetworkSpec};
 
     use crate::managers::dhcp::renewal::tests::renew_at_age;
-    use crate::testing::host;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host;
+    use crate::testing::test_host::TestHost;
 
     fn new_server(router: &str, pool: [u8; 3]) -> Server {
         Server::new(router.parse().unwrap(), (100..103).map(|last| [pool[0], pool[1], pool[2], last].into()))
@@ -264,7 +266,7 @@ mod tests {
         let network = host.engine.cx.registry.lock().network("n").unwrap().clone();
         let next = host.attach(&network, "next");
         assert_eq!(host.addresses(&next), ["10.8.0.101/24"]);
-        assert_eq!(host::claims(&*host.engine.cx.store).unwrap().len(), 2);
+        assert_eq!(test_host::claims(&*host.engine.cx.store).unwrap().len(), 2);
         assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
     }
 
@@ -285,6 +287,6 @@ mod tests {
         assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
         host.detach(&endpoint);
         host.detach(&next);
-        assert!(host::claims(&*host.engine.cx.store).unwrap().is_empty());
+        assert!(test_host::claims(&*host.engine.cx.store).unwrap().is_empty());
     }
 }

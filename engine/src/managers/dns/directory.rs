@@ -8,8 +8,8 @@ use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode};
 
 use crate::context::Context;
+use crate::diagnosis::findings;
 use crate::managers::dns::DnsManager;
-use crate::messages::findings;
 use crate::registry::Registry;
 use crate::registry::change::Change;
 use crate::registry::index::Key;

@@ -113,9 +113,9 @@ mod tests {
     use model::EndpointId;
 
     use super::*;
-    use crate::host::namespaces::namespace_path;
+    use crate::interfaces::namespaces::namespace_path;
     use crate::managers::dns::names::dns_listeners;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     struct NoLeases;
 

@@ -7,9 +7,9 @@ use kernel::{Netns, SandboxPath};
 use model::{Endpoint, Network};
 
 use crate::Error;
-use crate::concurrency::locks::Lock;
 use crate::context::Context;
-use crate::host::{links, namespaces};
+use crate::context::locks::Lock;
+use crate::interfaces::{links, namespaces};
 
 /// Updates the network's DNS interface to match the local endpoints.
 ///
@@ -103,9 +103,9 @@ mod tests {
     use model::Network;
     use plan::ObservedLink;
 
-    use crate::host::namespaces::namespace_path;
-    use crate::ops::reconcile::repair::reconcile_all;
-    use crate::testing::host::TestHost;
+    use crate::interfaces::namespaces::namespace_path;
+    use crate::reconcile::repair::reconcile_all;
+    use crate::testing::test_host::TestHost;
 
     /// Returns the DNS interface, if its namespace exists.
     fn link(host: &TestHost, network: &Network) -> Option<ObservedLink> {

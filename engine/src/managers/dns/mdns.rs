@@ -7,10 +7,11 @@ use model::mdns::{self, MdnsEndpoint, MdnsStatus, SUFFIX};
 use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode, Network};
 
+use crate::cluster::sync::trust;
 use crate::context::Context;
+use crate::diagnosis::findings;
 use crate::managers::dns::{DnsManager, is_internal, names};
-use crate::messages::findings;
-use crate::registry::{Registry, trust};
+use crate::registry::Registry;
 
 /// The prefix length of the subnets in which SLAAC works (RFC 4291 section 2.5.1).
 const SLAAC_PREFIX_LEN: u8 = 64;

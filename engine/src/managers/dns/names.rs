@@ -9,9 +9,10 @@ use model::view::NameView;
 use model::{Endpoint, Network};
 
 use crate::context::Context;
-use crate::host::namespaces;
+use crate::interfaces::namespaces;
 use crate::managers::dns::{is_internal, mdns};
-use crate::registry::{Registry, in_use};
+use crate::networks::in_use;
+use crate::registry::Registry;
 
 /// Returns the names and addresses of the endpoints on all hosts, oldest first.
 pub(crate) fn list(cx: &Context) -> Vec<NameView> {

@@ -6,9 +6,10 @@ use kernel::Netns;
 use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{Container, Endpoint, Name, Network, Runtime};
 
-use crate::host::netns;
+use crate::cluster::sync::trust;
+use crate::interfaces::namespaces;
 use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
-use crate::registry::{Registry, trust};
+use crate::registry::Registry;
 
 /// The IPv6 addresses that were last observed on an endpoint's interface.
 #[derive(Debug, Clone, Default)]
@@ -44,7 +45,7 @@ impl DnsManager {
         let mdns = if mdns::is_enabled(registry, network) { Some(mdns::record(endpoint, &addresses)) } else { None };
         let availability = self.availability(endpoint);
         let is_local = registry.endpoints.contains_key(&endpoint.id);
-        let sandbox = if is_local && netns::netns_of(&endpoint.attachment) != Netns::Host {
+        let sandbox = if is_local && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
             Some(endpoint.attachment.namespace.clone())
         } else {
             // A redirect starts before Docker has moved the interface.

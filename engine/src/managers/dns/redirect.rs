@@ -16,9 +16,9 @@ use model::{Endpoint, EndpointId, FindingCode, NamespaceId, Subject};
 use plan::nft::{Table, docker_dns};
 
 use crate::context::Context;
-use crate::host::persist;
+use crate::diagnosis::findings;
+use crate::endpoints::persist;
 use crate::managers::dns::{DnsManager, is_internal};
-use crate::messages::findings;
 use crate::nftables::Owner;
 use crate::registry::Registry;
 
@@ -112,7 +112,8 @@ impl DnsManager {
         self.redirect_of(registry, id).is_some_and(|redirect| redirect.all)
     }
 
-    /// Returns whether a network policy has closed Docker's resolver for any container, which then needs the DNS server.
+    /// Returns whether a network policy has closed Docker's resolver for any container, which then needs the DNS
+    /// server.
     pub(super) fn has_closed_resolver(&self, cx: &Context) -> bool {
         let ids: Vec<EndpointId> = self.upstreams.lock().keys().cloned().collect();
         let registry = cx.registry.lock();

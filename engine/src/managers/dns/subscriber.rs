@@ -11,13 +11,14 @@ use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
 use model::mdns::MdnsStatus;
 use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, Settings};
 
-use crate::context::Context;
-use crate::host::{netns, sandbox};
-use crate::machine::system;
+use crate::cluster::sync::trust;
+use crate::context::{Context, system};
+use crate::endpoints::sandbox;
+use crate::interfaces::namespaces;
 use crate::managers::dns::records::ObservedAddresses;
 use crate::managers::dns::{DnsManager, names};
+use crate::registry::Registry;
 use crate::registry::change::Change;
-use crate::registry::{Registry, trust};
 
 /// Interval for polling what is not in the change feed: leases, IPv6 addresses, network settings and down hosts.
 const POLL_INTERVAL: Duration = Duration::from_millis(900);
@@ -224,7 +225,7 @@ impl DnsSubscriber {
         };
 
         let ipv6 = |all: &[IpNet]| all.iter().map(IpNet::addr).filter(IpAddr::is_ipv6).collect();
-        for endpoint in due.iter().filter(|endpoint| netns::netns_of(&endpoint.attachment) != Netns::Host) {
+        for endpoint in due.iter().filter(|endpoint| namespaces::netns_of(&endpoint.attachment) != Netns::Host) {
             // Ignore errors, because deleted sandboxes are detected elsewhere.
             for link in sandbox::observe_endpoint(&self.cx, endpoint).unwrap_or_default() {
                 let autoconfigured = ipv6(&link.advertised.addresses);
@@ -287,7 +288,7 @@ impl Drop for DnsSubscriber {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     /// Returns the names of the added endpoints and the number of removed ones.
     fn poll(subscriber: &mut DnsSubscriber) -> (Vec<String>, usize) {

@@ -9,8 +9,8 @@ use plan::egress::{EgressRules, HostForwarding};
 use plan::{ObservedLink, Route};
 
 use crate::Error;
-use crate::concurrency::locks::{Lock, LockGuard};
 use crate::context::Context;
+use crate::context::locks::{Lock, LockGuard};
 use crate::managers::egress::{EgressManager, published_ports, update};
 use crate::nftables::Owner;
 use crate::port_filter::Segment;

@@ -5,9 +5,9 @@ use model::{FindingCode, Subject};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::addresses;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::interfaces::host_ip;
 use crate::managers::egress::{EgressManager, bridge, update};
-use crate::messages::findings::AUTO_REPAIR_HINT;
 
 impl EgressManager {
     /// Returns a message for each address that the host needs to reach but the egress subnet shadows.
@@ -18,7 +18,7 @@ impl EgressManager {
 
         let prefixes = self.prefixes();
         let mut conflicts = Vec::new();
-        for address in addresses::needed_addresses(cx) {
+        for address in host_ip::needed_addresses(cx) {
             if prefixes.iter().any(|prefix| prefix.contains(&address)) {
                 conflicts.push(format!(
                     "the egress subnet contains {address}, which this host needs to reach; hint: remove the containers \

@@ -9,10 +9,10 @@ use plan::{LinkInfo, LinkTag};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::netns;
+use crate::diagnosis::findings;
+use crate::interfaces::namespaces;
 use crate::managers::egress::{EgressManager, bridge};
 use crate::managers::{Manager, Repair};
-use crate::messages::findings;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 
@@ -134,7 +134,7 @@ impl Manager for EgressManager {
 
 /// Returns whether an endpoint in `namespace` gets egress. Docker's are still on the host, and lack only IPv6.
 fn provides_egress(network: &Network, namespace: &Attachment) -> bool {
-    plan::overlay::has_egress(network) && (netns::netns_of(namespace) != Netns::Host || network.ipv6())
+    plan::overlay::has_egress(network) && (namespaces::netns_of(namespace) != Netns::Host || network.ipv6())
 }
 
 /// Returns a repair for each settled endpoint whose port on the egress bridge is `link`.
@@ -165,7 +165,7 @@ fn unused_egress_bridge() -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     #[test]
     fn address_is_reused_before_its_previous_route_is_removed() {

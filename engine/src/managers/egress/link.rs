@@ -7,11 +7,11 @@ use plan::port_filter::Role;
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links::EXISTS;
-use crate::host::port_filter::PortPlan;
-use crate::host::{addresses, netns, port_filter};
+use crate::interfaces::links::EXISTS;
+use crate::interfaces::{host_ip, namespaces};
 use crate::managers::egress::{EgressManager, bridge};
-use crate::port_filter::{Interface, PortId, Segment};
+use crate::port_filter::protect::PortPlan;
+use crate::port_filter::{Interface, PortId, Segment, protect};
 
 /// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
 const MIN_MTU: u32 = 1280;
@@ -22,7 +22,7 @@ impl EgressManager {
     /// Creates or repairs an endpoint's egress interface and its port on the egress bridge.
     pub(crate) fn repair_link(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         // The namespace of a Docker container is known only once Docker has moved the overlay interface there.
-        let netns = netns::netns_of(&endpoint.attachment);
+        let netns = namespaces::netns_of(&endpoint.attachment);
         if endpoint.egress.is_empty() || netns == Netns::Host {
             return Ok(());
         }
@@ -34,7 +34,7 @@ impl EgressManager {
 
         let observed = cx.kernel.observe(&netns, Some(&[plan.link.tag])).map_err(&failed)?.pop();
         if observed.is_none() {
-            plan.link.mtu = addresses::default_route_mtu(cx).filter(|mtu| (MIN_MTU..=MAX_MTU).contains(mtu));
+            plan.link.mtu = host_ip::default_route_mtu(cx).filter(|mtu| (MIN_MTU..=MAX_MTU).contains(mtu));
         }
 
         let ops = plan::restore(&plan, observed.as_ref());
@@ -53,7 +53,7 @@ impl EgressManager {
         }
 
         protect_bridge(cx).map_err(&failed)?;
-        port_filter::protect_port(cx, endpoint, PortPlan::on_egress_bridge(endpoint, port.clone())).map_err(&failed)?;
+        protect::protect_port(cx, endpoint, PortPlan::on_egress_bridge(endpoint, port.clone())).map_err(&failed)?;
         // If the veth pair was just created, its bridge port has no configuration to read.
         let observed_port =
             if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(&failed)? } else { None };
@@ -87,5 +87,5 @@ fn protect_bridge(cx: &Context) -> Result<(), kernel::Error> {
     let Ok(name) = plan::overlay::GATEWAY_BRIDGE.parse() else { return Ok(()) };
     let Some(bridge) = cx.kernel.host_link(&name)? else { return Ok(()) };
     let interface = Interface::new(Netns::Host, bridge.index, Segment::EgressBridge, Role::EGRESS_BRIDGE);
-    port_filter::attach_if_possible(cx, &PortId::EgressBridge, interface)
+    protect::attach_if_possible(cx, &PortId::EgressBridge, interface)
 }

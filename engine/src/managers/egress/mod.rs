@@ -1,13 +1,13 @@
 //! Connects overlay endpoints to external networks through a NAT bridge, and publishes their ports.
 
 mod bridge;
+mod bridge_pool;
 mod firewall;
 mod hooks;
+mod installed_rules;
 mod link;
-mod pool;
 pub(crate) mod published_ports;
 pub(crate) mod rules;
-mod state;
 pub(crate) mod subnets;
 mod update;
 
@@ -17,8 +17,8 @@ use kernel::{LinkRef, PortReservation};
 use model::EndpointId;
 use parking_lot::Mutex;
 
-use crate::managers::egress::pool::EgressPool;
-use crate::managers::egress::state::FirewallState;
+use crate::managers::egress::bridge_pool::EgressPool;
+use crate::managers::egress::installed_rules::FirewallState;
 
 /// Owns the egress bridge, its subnets (stored under `egress/`), its firewall rules and the published ports.
 #[derive(Default)]

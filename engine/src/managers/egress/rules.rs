@@ -11,9 +11,9 @@ use plan::overlay::{gateway_neighbors, gateway_routes};
 use plan::{Neighbor, Route};
 
 use crate::context::Context;
-use crate::host::addresses::VXLAN_PORT;
+use crate::interfaces::host_ip::VXLAN_PORT;
+use crate::managers::egress::installed_rules::SourcesByContainer;
 use crate::managers::egress::published_ports;
-use crate::managers::egress::state::SourcesByContainer;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 

@@ -6,13 +6,12 @@ use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 use store::Txn;
 
-use crate::concurrency::locks::Lock;
-use crate::context::Context;
-use crate::host::addresses;
-use crate::machine::system;
-use crate::managers::egress::pool::EgressPool;
-use crate::managers::egress::{EgressManager, bridge, pool};
-use crate::registry::pools;
+use crate::addresses::state::pools;
+use crate::context::locks::Lock;
+use crate::context::{Context, system};
+use crate::interfaces::host_ip;
+use crate::managers::egress::bridge_pool::EgressPool;
+use crate::managers::egress::{EgressManager, bridge, bridge_pool};
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -58,7 +57,7 @@ pub(crate) fn validate_prefixes(key: &str, value: &[u8]) -> Result<(), Error> {
         return Err(Error::record(KEY, "a prefix is missing or has the wrong address family"));
     }
 
-    let owner = pool::owner()?;
+    let owner = bridge_pool::owner()?;
     ipam::AddressSpace::default().add_network(owner, &pools).map_err(|error| Error::record(KEY, &error.to_string()))
 }
 
@@ -128,7 +127,7 @@ impl EgressManager {
             return Ok(true);
         }
 
-        let avoid = addresses::host_prefixes(cx)?;
+        let avoid = host_ip::host_prefixes(cx)?;
         for prefix in &current {
             let is_in_pool = prefix.addr().is_ipv6() || cx.config.egress_pool.is_none_or(|pool| pool.contains(prefix));
             let has_overlap =
@@ -151,7 +150,7 @@ impl EgressManager {
             return Ok(());
         }
 
-        let avoid = addresses::host_prefixes(cx)?;
+        let avoid = host_ip::host_prefixes(cx)?;
         let prefixes = {
             let registry = cx.registry.lock();
             let ula = pools::ula_prefix(system::entropy()?);
@@ -187,7 +186,7 @@ impl EgressManager {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     /// Simulates a repair that waited for the lock while the last endpoint was detached.
     #[test]

@@ -15,7 +15,7 @@ use plan::{Neighbor, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::egress::state::{FirewallState, User};
+use crate::managers::egress::installed_rules::{FirewallState, User};
 use crate::managers::egress::{published_ports, rules};
 use crate::nftables::Owner;
 use crate::port_filter::Segment;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use plan::LinkTag;
 
 use crate::context::Context;
-use crate::host::netns;
+use crate::interfaces::namespaces;
 
 /// The number of this host's endpoints that hold one floating IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +75,7 @@ fn used_networks(cx: &Context) -> Vec<(Network, Vec<Endpoint>)> {
 
 /// Returns the floating IPs on an endpoint's interface. An interface that cannot be read has none.
 fn held_by(cx: &Context, network: &Network, endpoint: &Endpoint) -> Vec<IpAddr> {
-    let netns = netns::netns_of(&endpoint.attachment);
+    let netns = namespaces::netns_of(&endpoint.attachment);
     if netns == Netns::Host {
         // The container runtime has not moved the interface into a container yet.
         return Vec::new();

@@ -1,7 +1,7 @@
 //! Allocates and stores the addresses of host-access interfaces.
 //!
 //! Each host writes a record (`host-access/<nid>/<hid>/`) and claims, which are deleted with the network or by
-//! `cluster remove`. The addresses are in the host's ledger ([`crate::addresses::host`]).
+//! `cluster remove`. The addresses are in the host's ledger ([`crate::addresses::host_claims`]).
 
 use std::net::IpAddr;
 
@@ -10,11 +10,11 @@ use ledger::{Input, Keep, Reach};
 use model::{ErrorCode, HostId, Network, NetworkId};
 use store::{Entry, Txn};
 
-use crate::addresses::{choice, claims, host, slots};
-use crate::concurrency::locks::{Lock, LockGuard};
+use crate::addresses::{choice, claims, host_claims, slots};
 use crate::context::Context;
+use crate::context::locks::{Lock, LockGuard};
 use crate::managers::host_access;
-use crate::managers::host_access::{HostAccessManager, link, permission, uses_macvlan};
+use crate::managers::host_access::{HostAccessManager, consent, link, uses_macvlan};
 use crate::registry::Registry;
 use crate::schema::{SNAPSHOT, access, host_addresses};
 use crate::{Error, schema};
@@ -138,7 +138,7 @@ impl HostAccessManager {
     fn load_record(&self, cx: &Context, network: &Network, addresses: Vec<IpAddr>) -> Result<(), Error> {
         for address in &addresses {
             let key = schema::claim_key(network, *address);
-            host::load(&mut cx.registry.lock(), network, *address);
+            host_claims::load(&mut cx.registry.lock(), network, *address);
 
             // A host that leaves a cluster brings only the record.
             if cx.store.get(&key).map_err(Error::store("read", &key))?.is_none() {
@@ -187,7 +187,7 @@ impl HostAccessManager {
             if uses_macvlan(network)
                 && let Err(error) = link::remove_own_link(cx, network)
             {
-                host::release(&mut cx.registry.lock(), network);
+                host_claims::release(&mut cx.registry.lock(), network);
                 return Err(error);
             }
 
@@ -202,7 +202,7 @@ impl HostAccessManager {
             };
 
             cx.records.report_failure(&error);
-            host::release(&mut cx.registry.lock(), network);
+            host_claims::release(&mut cx.registry.lock(), network);
             let error = failed(error);
             match error.conflicting_key().map(str::to_owned) {
                 None => return Err(error),
@@ -243,7 +243,7 @@ impl HostAccessManager {
             return Ok(None);
         }
         for &address in &addresses {
-            host::acquire(&mut registry, network, address);
+            host_claims::acquire(&mut registry, network, address);
         }
         Ok(Some(addresses))
     }
@@ -251,7 +251,7 @@ impl HostAccessManager {
     /// Saves newly claimed addresses before the interface is created, so that it can be found after a restart.
     fn adopt_addresses(&self, cx: &Context, network: &Network, addresses: Vec<IpAddr>) -> Result<(), Error> {
         if let Err(error) = cache_host_addresses(cx, &network.id, Some(&addresses)) {
-            host::release(&mut cx.registry.lock(), network);
+            host_claims::release(&mut cx.registry.lock(), network);
             return Err(error);
         }
         self.set_addresses(cx, &network.id, Some(addresses));
@@ -264,15 +264,15 @@ impl HostAccessManager {
             let mut registry = cx.registry.lock();
             let Some(network) = registry.networks.get(&id).cloned() else { continue };
             for address in addresses {
-                host::load(&mut registry, &network, address);
+                host_claims::load(&mut registry, &network, address);
             }
         }
     }
 
     /// Probes the addresses that will be allocated next, and checks the subnets if another host may have chosen them.
     fn vet_next_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        if permission::is_enabled_elsewhere(cx, network)? {
-            permission::authorize_host_access(&self.probe, cx, network)
+        if consent::is_enabled_elsewhere(cx, network)? {
+            consent::authorize_host_access(&self.probe, cx, network)
         } else {
             self.probe.reprobe_next(cx, network)
         }
@@ -284,7 +284,7 @@ impl HostAccessManager {
     pub(super) fn clear_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if self.has_record(&network.id) {
             cache_host_addresses(cx, &network.id, None)?;
-            host::release(&mut cx.registry.lock(), network);
+            host_claims::release(&mut cx.registry.lock(), network);
             self.set_addresses(cx, &network.id, None);
         }
         Ok(())

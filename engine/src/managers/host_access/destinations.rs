@@ -12,11 +12,11 @@ use plan::Destination;
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::addresses;
-use crate::host::sandbox::{self, SandboxLinks};
+use crate::endpoints::sandbox::{self, SandboxLinks};
+use crate::interfaces::host_ip;
 use crate::managers::host_access::HostAccessManager;
-use crate::managers::host_access::lan::{self, Lan};
-use crate::registry::orphans::OrphanedLink;
+use crate::managers::host_access::lan_sources::{self, Lan};
+use crate::reconcile::orphaned_links::OrphanedLink;
 
 /// The most learned addresses that are followed per endpoint. The kernel's own limit for SLAAC is 16 (`max_addresses`).
 const MAX_LEARNED: usize = 32;
@@ -38,7 +38,7 @@ impl Interface {
         let mut learned = Vec::new();
         for address in links.addresses.iter().filter(|address| !plan::is_link_local(address)) {
             let is_assigned = endpoint.ep_iface.addresses().any(|assigned| assigned.addr() == address.addr());
-            if lan::follows_router(network) && address.addr().is_ipv6() && !is_assigned {
+            if lan_sources::follows_router(network) && address.addr().is_ipv6() && !is_assigned {
                 learned.push(address.addr());
             }
         }
@@ -109,7 +109,7 @@ impl HostAccessManager {
 
         // Later entries replace earlier ones, so no container can take over an address that is assigned to another.
         let mut all = Vec::new();
-        let needed = addresses::needed_addresses(cx);
+        let needed = host_ip::needed_addresses(cx);
         for endpoint in &endpoints {
             let learned = self.learned_destinations(network, lan, endpoint);
             all.extend(learned.into_iter().filter(|destination| !needed.contains(&destination.address)));

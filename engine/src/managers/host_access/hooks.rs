@@ -6,13 +6,13 @@ use model::{Endpoint, NamespaceId, Network};
 use store::EventKind;
 
 use crate::Error;
+use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::host::sandbox::{self, SandboxLinks};
+use crate::diagnosis::findings;
+use crate::endpoints::sandbox::{self, SandboxLinks};
 use crate::managers::host_access::{HostAccessManager, addresses, destinations, link, neighbors, uses_macvlan};
 use crate::managers::{Manager, Repair, SandboxNeed, host_access};
-use crate::messages::findings;
 use crate::registry::change::Change;
-use crate::registry::watch_scope::Subscription;
 use crate::schema::host_addresses;
 
 impl Manager for HostAccessManager {
@@ -206,7 +206,7 @@ mod tests {
     use store::Txn;
 
     use super::*;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     /// Returns a host with one endpoint on a network with host access, and the key of its record.
     fn with_host_access() -> (TestContext, HostAccessManager, Network, String) {
@@ -272,7 +272,7 @@ mod tests {
         let mut network = previous.clone();
         network.settings.host_access = false;
         *cx.registry.lock().networks.get_mut(&network.id).unwrap() = network.clone();
-        let other = crate::schema::claim::Claim::new(&model::HostId::from_entropy([9; 32]));
+        let other = crate::addresses::claim_record::Claim::new(&model::HostId::from_entropy([9; 32]));
         let claim = crate::schema::claim_key(&network, manager.addresses(&network)[0]);
         cx.store.commit(Txn::new().delete(&key).put(claim, other.value())).unwrap();
         report_missing(&manager, cx, &key);

@@ -8,11 +8,9 @@ use plan::{Destination, LinkInfo, LinkPlan};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links;
-use crate::managers::host_access::lan::Lan;
-use crate::managers::host_access::{
-    self, HostAccessManager, addresses, converge, own_address, permission, uses_macvlan,
-};
+use crate::interfaces::links;
+use crate::managers::host_access::lan_sources::Lan;
+use crate::managers::host_access::{self, HostAccessManager, addresses, consent, converge, own_address, uses_macvlan};
 use crate::registry::Registry;
 
 impl HostAccessManager {
@@ -145,8 +143,8 @@ impl HostAccessManager {
 
 /// Fails if another host has enabled host access that this host has not set up, and must not.
 fn check_permission(cx: &Context, network: &Network) -> Result<(), Error> {
-    if permission::is_enabled_elsewhere(cx, network)? && !has_link(cx, network)? {
-        permission::check_subnets(cx, network)?;
+    if consent::is_enabled_elsewhere(cx, network)? && !has_link(cx, network)? {
+        consent::check_subnets(cx, network)?;
     }
     Ok(())
 }
@@ -201,7 +199,7 @@ pub(crate) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> 
 mod tests {
     use kernel::{Kernel, Netns};
 
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     fn routes(host: &TestHost, network: &model::Network) -> Vec<String> {
         let links = host.kernel.observe(&Netns::Host, Some(&[plan::host_access_tag(&network.id)])).unwrap();

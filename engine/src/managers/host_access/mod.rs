@@ -5,18 +5,18 @@
 //! [`crate::managers::overlay_access`] connects the host.
 
 pub(crate) mod addresses;
+pub(crate) mod consent;
 mod converge;
 mod destinations;
 mod foreign_routes;
 mod hooks;
-pub(crate) mod lan;
+pub(crate) mod lan_sources;
 pub(crate) mod link;
+mod link_repair;
 mod nat;
 mod neighbors;
 pub(crate) mod own_address;
-pub(crate) mod permission;
 mod relocate;
-mod repair;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,7 @@ use plan::nft::lan_access::{self, Path};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access::{self, HostAccessManager, Source, addresses, lan};
+use crate::managers::host_access::{self, HostAccessManager, Source, addresses, lan_sources};
 use crate::nftables::Owner;
 use crate::registry::Registry;
 
@@ -78,7 +78,7 @@ fn install<'a>(cx: &Context, paths: impl Iterator<Item = &'a Vec<Path>>) {
 fn paths(registry: &Registry, network: &Network, sources: &[Source]) -> Vec<Path> {
     let Some(link) = InterfaceName::new(&plan::host_access_name(&network.id)) else { return Vec::new() };
     let Some(parent) = &network.parent else { return Vec::new() };
-    let reachable = lan::reachable_addresses(registry, network);
+    let reachable = lan_sources::reachable_addresses(registry, network);
 
     let mut paths = Vec::new();
     for &(subnet, source) in sources {

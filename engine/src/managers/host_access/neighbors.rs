@@ -12,9 +12,9 @@ use plan::{LinkTag, Neighbor, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox::{self, SandboxLinks};
-use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan};
-use crate::messages::findings::{self, AUTO_REPAIR_HINT};
+use crate::diagnosis::findings::{self, AUTO_REPAIR_HINT};
+use crate::endpoints::sandbox::{self, SandboxLinks};
+use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan_sources};
 
 /// The lowest MTU of an interface that has IPv6 (RFC 8200 section 5).
 const MIN_IPV6_MTU: u32 = 1280;
@@ -30,7 +30,7 @@ fn drift(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLi
     let mut missing: BTreeSet<IpAddr> = BTreeSet::new();
     if let Some(current) = registry.networks.get(&network.id).filter(|current| current.settings.host_access) {
         let uses_ipv6 = endpoint.ep_iface.addrv6.is_some() || current.settings.accept_ra;
-        missing.extend(lan::reachable_addresses(&registry, current));
+        missing.extend(lan_sources::reachable_addresses(&registry, current));
         let has_ipv6 = uses_ipv6 && links.link.mtu >= MIN_IPV6_MTU;
         missing.retain(|address| if address.is_ipv4() { uses_ipv4 } else { has_ipv6 });
     }
@@ -100,7 +100,7 @@ impl HostAccessManager {
         let mut followed = self.followed.lock();
         let previous = std::mem::take(&mut *followed);
         for network in host_access::lan_networks(cx) {
-            let addresses = lan::reachable_addresses(&cx.registry.lock(), &network);
+            let addresses = lan_sources::reachable_addresses(&cx.registry.lock(), &network);
             if previous.get(&network.id) != Some(&addresses)
                 && let Err(error) = converge_all(cx, &network)
             {

@@ -11,10 +11,11 @@ use model::{AddressRange, Network, Subnet};
 
 use crate::addresses::{choice, claims};
 use crate::context::Context;
-use crate::host::addresses;
-use crate::managers::host_access::lan::{self, Lan};
+use crate::docker::runtime_networks;
+use crate::interfaces::host_ip;
+use crate::managers::host_access::lan_sources::{self, Lan};
 use crate::managers::host_access::{self, HostAccessManager, link};
-use crate::registry::{Registry, runtime_networks};
+use crate::registry::Registry;
 use crate::{Error, schema};
 
 /// The name of the auxiliary address that the host takes. In a cluster, `host-NAME` is for the host called NAME.
@@ -57,13 +58,13 @@ pub(crate) fn needed_families(cx: &Context, network: &Network) -> Result<Vec<Fam
     }
 
     // An overlay has no parent, and one that has yet to be created will have no address.
-    let is_configured = |family: &Family| lan::configured_subnets(network, *family).next().is_some();
+    let is_configured = |family: &Family| lan_sources::configured_subnets(network, *family).next().is_some();
     Ok([Family::Ipv4, Family::Ipv6].into_iter().filter(is_configured).collect())
 }
 
 /// Returns the families in which the host needs an address of its own, and the user has named none.
 pub(crate) fn pooled_families(cx: &Context, network: &Network) -> Result<Vec<Family>, Error> {
-    let named = lan::families(&named(cx, network));
+    let named = lan_sources::families(&named(cx, network));
     let mut families = needed_families(cx, network)?;
     families.retain(|family| !named.contains(family));
     Ok(families)
@@ -104,7 +105,7 @@ impl HostAccessManager {
     /// host-access lock, and then updates the interface.
     pub(super) fn update_addresses(&self, cx: &Context, network: &Network, lan: &Lan) -> Result<(), Error> {
         let wanted = self.wanted_families(network, lan);
-        if wanted == lan::families(&lan.own) || cx.records.outage().is_some() {
+        if wanted == lan_sources::families(&lan.own) || cx.records.outage().is_some() {
             return Ok(());
         }
 
@@ -162,7 +163,7 @@ impl HostAccessManager {
                 continue;
             }
 
-            let may_return = lan.unconfigured.contains(&family) && !lan::has_floating_ips(network, family);
+            let may_return = lan.unconfigured.contains(&family) && !lan_sources::has_floating_ips(network, family);
             if may_return && let Some(since) = shortages.get_mut(&key) {
                 if !lan.has_carrier {
                     *since = None;
@@ -181,7 +182,7 @@ impl HostAccessManager {
     /// before the parent has its address.
     pub(crate) fn expect_usual_addresses(&self, cx: &Context) {
         for network in host_access::lan_networks(cx) {
-            let own = lan::families(&self.addresses(&network));
+            let own = lan_sources::families(&self.addresses(&network));
             for family in [Family::Ipv4, Family::Ipv6].into_iter().filter(|family| !own.contains(family)) {
                 self.shortages.lock().insert((network.id.clone(), family == Family::Ipv6), None);
             }
@@ -201,7 +202,7 @@ impl HostAccessManager {
         self.release_addresses(cx, network)?;
 
         // A container may want one of them before the watches report that they are free.
-        addresses::refresh_host_addresses(cx)?;
+        host_ip::refresh_host_addresses(cx)?;
         for address in own {
             claims::refresh(cx, &schema::claim_key(network, address))?;
         }

@@ -7,11 +7,11 @@ use ledger::Slot;
 use model::{ErrorCode, Network};
 use store::Txn;
 
+use crate::addresses::claim_record::Claim;
 use crate::addresses::{claims, slots};
 use crate::context::Context;
-use crate::managers::host_access::{HostAccessManager, addresses, lan, own_address};
-use crate::registry::runtime_networks::{self, DOCKER_IPAM_HINT};
-use crate::schema::claim::Claim;
+use crate::docker::runtime_networks::{self, DOCKER_IPAM_HINT};
+use crate::managers::host_access::{HostAccessManager, addresses, lan_sources, own_address};
 use crate::schema::{access, host_addresses};
 use crate::{Error, schema};
 
@@ -97,7 +97,7 @@ impl HostAccessManager {
         tracing::info!(network = %network.name, %address, "giving the host-access address to a container");
         self.give_up_addresses(cx, network)?;
         // The container starts even if no other address is free, and `check` then reports that.
-        if let Err(error) = self.claim_addresses(cx, network, &lan::families(&own), &own) {
+        if let Err(error) = self.claim_addresses(cx, network, &lan_sources::families(&own), &own) {
             tracing::warn!(network = %network.name, %error, "failed to allocate another host-access address");
         }
         drop(guard);

@@ -9,11 +9,11 @@ use plan::{LinkTag, Op, PeerKey};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links;
-use crate::host::sandbox::SandboxLinks;
+use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::links;
 use crate::managers::multicast::MulticastManager;
 use crate::managers::multicast::segment::Scope;
-use crate::managers::overlay::observer::PeerObserver;
+use crate::managers::overlay::peers::PeerObserver;
 use crate::managers::{Manager, Repair, SandboxNeed};
 
 /// The MAC address of the FDB entries that list the hosts to flood to.

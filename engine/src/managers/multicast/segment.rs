@@ -12,8 +12,8 @@ use plan::nft;
 
 use crate::Error;
 use crate::context::Context;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
-use crate::messages::findings::AUTO_REPAIR_HINT;
 use crate::nftables::Owner;
 
 /// The range of the delay that elects the querier, in milliseconds.
@@ -198,7 +198,7 @@ fn drift(kernel: &dyn Multicast, segment: &Segment) -> Result<Vec<EntryOp>, kern
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     #[test]
     fn overload_is_reported() {

@@ -7,10 +7,11 @@ use plan::{LinkKind, LinkPlan, PeerEntry, PeerOp};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::{netns, persist, sandbox};
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::endpoints::{persist, sandbox};
+use crate::interfaces::namespaces;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, peers};
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
 
 impl OverlayManager {
     /// Reports drift in an overlay's namespace, interfaces and peer entries on this host.
@@ -77,9 +78,9 @@ fn check_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, overlay_
     if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
         links.push(("overlay bridge port", overlay_ns.netns(), port));
     }
-    if !endpoint.egress.is_empty() && netns::netns_of(&endpoint.attachment) != Netns::Host {
+    if !endpoint.egress.is_empty() && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
         let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
-        links.push(("egress interface", netns::netns_of(&endpoint.attachment), link));
+        links.push(("egress interface", namespaces::netns_of(&endpoint.attachment), link));
         if let Some(port) = plan::overlay::egress_port(endpoint) {
             links.push(("egress bridge port", Netns::Host, port));
         }

@@ -17,10 +17,10 @@ use plan::port_filter::Role;
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::{links, port_filter};
+use crate::interfaces::links;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::nftables::Owner;
-use crate::port_filter::{Interface, PortId, Segment, floating_sources};
+use crate::port_filter::{Interface, PortId, Segment, floating_sources, protect};
 use crate::registry::Registry;
 
 impl OverlayManager {
@@ -120,7 +120,7 @@ pub(super) fn protect_tunnel(cx: &Context, network: &Network, overlay: &OverlayN
 
     let role = Role::tunnel(cx.registry.lock().networks.get(&network.id).unwrap_or(network));
     let interface = Interface::new(netns, tunnel.info.index, Segment::Overlay(network.id.clone()), role);
-    port_filter::attach_if_possible(cx, &PortId::Tunnel(network.id.clone()), interface)
+    protect::attach_if_possible(cx, &PortId::Tunnel(network.id.clone()), interface)
 }
 
 /// Replaces the filters of the overlay's containers that have no record, which would otherwise keep old policies.
@@ -148,7 +148,7 @@ pub(super) fn protect_orphans(
             && let Some(port) = cx.kernel.observe(&netns, Some(&[orphan.tag]))?.pop()
         {
             let interface = Interface::new(netns, port.info.index, segment, role);
-            port_filter::attach_if_possible(cx, &id, interface)?;
+            protect::attach_if_possible(cx, &id, interface)?;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use std::sync::Weak;
 use model::NetworkId;
 use plan::PeerTable;
 
-use crate::managers::overlay::observer::PeerObserver;
+use crate::managers::overlay::peers::PeerObserver;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 
 impl OverlayManager {

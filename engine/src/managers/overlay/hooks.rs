@@ -8,10 +8,10 @@ use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::namespaces;
+use crate::diagnosis::findings;
+use crate::interfaces::namespaces;
 use crate::managers::overlay::{OverlayManager, filters, limits};
 use crate::managers::{Manager, Repair};
-use crate::messages::findings;
 use crate::registry::change::Change;
 use crate::registry::index::Key;
 
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
     use crate::managers::overlay::tables::PeerSource;
     use crate::managers::overlay::underlay::Underlay;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     /// Reaches every host at one address, as an encrypting tunnel would.
     struct Tunnel;

@@ -3,10 +3,11 @@
 use model::{HostId, NetworkId};
 use plan::Peer;
 
+use crate::addresses::state::overlay_hosts;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::tables::{PeerSource, PeerTables};
+use crate::registry::Registry;
 use crate::registry::change::Change;
-use crate::registry::{Registry, overlay_hosts};
 use crate::schema::host_addresses;
 
 impl OverlayManager {

@@ -7,7 +7,7 @@ use model::{Driver, FindingCode, HostId, Network, Subject, Subnet};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::addresses::VXLAN_PORT;
+use crate::interfaces::host_ip::VXLAN_PORT;
 use crate::managers::overlay::OverlayManager;
 use crate::registry::Registry;
 

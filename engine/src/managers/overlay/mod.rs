@@ -1,25 +1,24 @@
 //! VXLAN overlays: their namespaces, the endpoints' bridge ports, and the FDB and neighbor entries of remote peers.
 
-mod announced;
 mod check;
-mod conflicts;
+mod direct_reports;
+pub(crate) mod endpoint_links;
 mod filters;
 mod flood_list;
-mod gossip;
+mod gossip_events;
 mod hooks;
 mod host_peers;
 mod lazy;
 mod lazy_entries;
 pub(crate) mod limits;
-pub(crate) mod links;
 pub(crate) mod lookup_queue;
 mod namespace;
-pub(crate) mod observer;
 mod peer_view;
-mod peers;
+pub(crate) mod peers;
 mod tables;
 pub(crate) mod underlay;
 mod update;
+mod vxlan_conflicts;
 mod vxlan_guard;
 
 use std::collections::BTreeMap;
@@ -34,7 +33,7 @@ use plan::nft::vxlan::VxlanPolicy;
 
 use crate::managers::egress::EgressManager;
 use crate::managers::overlay::lookup_queue::LookupQueue;
-use crate::managers::overlay::observer::PeerObserver;
+use crate::managers::overlay::peers::PeerObserver;
 use crate::managers::overlay::tables::PeerTables;
 use crate::managers::overlay::underlay::Underlay;
 

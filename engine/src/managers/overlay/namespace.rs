@@ -5,10 +5,10 @@ use model::{Endpoint, Network};
 use plan::{LinkPlan, Neighbor, Op};
 
 use crate::Error;
-use crate::concurrency::locks::Lock;
 use crate::context::Context;
-use crate::host::{links, namespaces};
-use crate::managers::overlay::{OverlayManager, OverlayNamespace, conflicts, filters};
+use crate::context::locks::Lock;
+use crate::interfaces::{links, namespaces};
+use crate::managers::overlay::{OverlayManager, OverlayNamespace, filters, vxlan_conflicts};
 
 impl OverlayManager {
     /// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
@@ -266,10 +266,10 @@ fn creation_failed(network: &Network) -> impl FnOnce(kernel::Error) -> Error {
 
 /// Wraps a failure to apply `plan`, naming the owner of the UDP port or VNI if that is the cause.
 fn link_error(cx: &Context, plan: &LinkPlan, error: kernel::Error) -> Error {
-    if let Some(conflict) = conflicts::port_in_use_error(cx, plan, &error) {
+    if let Some(conflict) = vxlan_conflicts::port_in_use_error(cx, plan, &error) {
         return conflict;
     }
-    if let Some(conflict) = conflicts::vni_in_use_error(cx, plan, &error) {
+    if let Some(conflict) = vxlan_conflicts::vni_in_use_error(cx, plan, &error) {
         return conflict;
     }
     Error::kernel("create", &plan.link.alias)(error)
@@ -301,8 +301,8 @@ pub(super) fn namespace_exists(cx: &Context, overlay_ns: &OverlayNamespace) -> b
 
 #[cfg(test)]
 mod tests {
-    use crate::managers::overlay::links::remove_overlay_links;
-    use crate::testing::host::TestHost;
+    use crate::managers::overlay::endpoint_links::remove_overlay_links;
+    use crate::testing::test_host::TestHost;
 
     /// Simulates an audit that runs after a detach unregisters the last endpoint, but before it removes the namespace.
     #[test]

@@ -8,12 +8,12 @@ use plan::multicast::with_link_local;
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 
 use crate::Error;
+use crate::cluster::hosts::host_state::HostState;
 use crate::context::Context;
 use crate::managers::overlay::tables::{PeerSource, PeerTables};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, tables};
 use crate::registry::Registry;
 use crate::registry::change::Change;
-use crate::registry::hosts::HostState;
 
 impl OverlayManager {
     /// Returns the overlay's namespace, if one is registered on this host.
@@ -275,4 +275,13 @@ fn desired_peer(tables: &PeerTables, network: &Network, key: &PeerKey) -> Option
         return tables.lazy.entry(&network.id, key);
     }
     tables.peers(&network.id)?.entry(key)
+}
+
+/// Receives changes to an overlay's peers, whether they come from the store or from gossip.
+pub(crate) trait PeerObserver: Send + Sync {
+    /// Runs after the peers of `network` have changed, and after its namespace was created, repaired or removed.
+    ///
+    /// Calls can be concurrent, and the caller may hold object locks and deliver changes. An implementation must
+    /// therefore not take object locks or access a store. It should read the peers under a lock of its own.
+    fn on_peers_changed(&self, cx: &Context, network: &NetworkId);
 }

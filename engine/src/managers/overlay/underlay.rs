@@ -6,8 +6,8 @@ use model::{Driver, HostId, Network, Resolution};
 use plan::overlay::NetnsRef;
 
 use crate::context::Context;
-use crate::host::addresses;
-use crate::host::addresses::DEFAULT_MTU;
+use crate::interfaces::host_ip;
+use crate::interfaces::host_ip::DEFAULT_MTU;
 use crate::schema::validate;
 
 /// Provides the addresses and the MTU of an overlay's tunnels.
@@ -44,7 +44,7 @@ impl Underlay for PlainUnderlay {
             let route = cx.kernel.route_to(remote).ok().flatten();
             route.map_or(DEFAULT_MTU, |route| route.mtu)
         } else {
-            addresses::underlay_mtu(cx)
+            host_ip::underlay_mtu(cx)
         };
         mtu.saturating_sub(plan::overlay::overhead(remote.is_some_and(|address| address.is_ipv6())))
     }

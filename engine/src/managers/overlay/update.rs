@@ -4,8 +4,8 @@ use model::Network;
 use plan::Op;
 
 use crate::Error;
-use crate::concurrency::locks::Lock;
 use crate::context::Context;
+use crate::context::locks::Lock;
 use crate::managers::overlay::OverlayManager;
 
 impl OverlayManager {

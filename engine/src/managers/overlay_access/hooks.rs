@@ -12,9 +12,9 @@ use store::EventKind;
 
 use crate::Error;
 use crate::context::Context;
+use crate::diagnosis::findings;
 use crate::managers::overlay_access::{OverlayAccessManager, link, participation};
 use crate::managers::{Manager, Repair};
-use crate::messages::findings;
 use crate::registry::change::Change;
 use crate::schema::host_addresses;
 

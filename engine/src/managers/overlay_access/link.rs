@@ -11,13 +11,12 @@ use plan::{ObservedLink, Op, Route};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::drift::Drift;
-use crate::host::port_filter;
+use crate::endpoints::request;
 use crate::managers::host_access::{addresses, link, own_address};
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::overlay_access::{OverlayAccessManager, participation};
-use crate::port_filter::{Interface, PortId, Segment};
-use crate::registry::request;
+use crate::port_filter::{Interface, PortId, Segment, protect};
+use crate::reconcile::drift::Drift;
 
 impl OverlayAccessManager {
     /// Joins a network that this host has just created, if it is an overlay with host access. Returns a warning if that
@@ -170,7 +169,7 @@ fn protect_port(cx: &Context, network: &Network, overlay: &OverlayNamespace) -> 
 
     let role = Role::host_access(link.link.mac);
     let interface = Interface::new(overlay.netns(), port.info.index, Segment::Overlay(network.id.clone()), role);
-    port_filter::attach_if_possible(cx, &PortId::HostAccess(network.id.clone()), interface)
+    protect::attach_if_possible(cx, &PortId::HostAccess(network.id.clone()), interface)
 }
 
 /// Returns the repairs that the host's interface and its bridge port need, in order.

@@ -9,17 +9,17 @@ use ipnet::IpNet;
 use model::{ErrorCode, Network, NetworkId, Subnet};
 
 use crate::Error;
+use crate::cluster::sync::trust;
 use crate::context::Context;
-use crate::host::addresses;
-use crate::managers::host_access::permission;
-use crate::registry::trust;
+use crate::interfaces::host_ip;
+use crate::managers::host_access::consent;
 
 /// The ranges of RFC 1918, RFC 6598 and RFC 4193.
 const PRIVATE: [&str; 5] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"];
 
 /// Returns the subnets of `network` that root on this host has not allowed, by listing them or by creating the network.
 fn untrusted_subnets(cx: &Context, network: &Network) -> Result<Vec<IpNet>, Error> {
-    if permission::is_created_locally(cx, network)? {
+    if consent::is_created_locally(cx, network)? {
         return Ok(Vec::new());
     }
 
@@ -72,7 +72,7 @@ pub(crate) fn check_routes(cx: &Context, network: &NetworkId, subnets: &[Subnet]
     }
 
     let other_link = |index: u32| links.iter().find(|link| link.index == index && !link.has_tag(tag));
-    let needed: Vec<IpAddr> = addresses::needed_addresses(cx);
+    let needed: Vec<IpAddr> = host_ip::needed_addresses(cx);
     for subnet in subnets.iter().map(|subnet| subnet.prefix) {
         for own in &addresses {
             let prefix = own.address.trunc();

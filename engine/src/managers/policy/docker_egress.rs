@@ -21,12 +21,12 @@ use policy::{Compiled, Identity};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::port_filter::{FilteredPort, Peer};
-use crate::host::{persist, port_filter, sandbox};
+use crate::endpoints::{persist, sandbox};
 use crate::managers::policy::identity;
 use crate::managers::policy::ruleset::Ruleset;
 use crate::nftables::Owner;
-use crate::port_filter::{Interface, PortId, Segment};
+use crate::port_filter::protect::{FilteredPort, Peer};
+use crate::port_filter::{Interface, PortId, Segment, protect};
 
 /// The overlay endpoints of Docker's containers, and the rules for their egress.
 pub(super) struct DockerFirewalls {
@@ -200,7 +200,7 @@ impl DockerFirewalls {
 
         let mut result = cx.filters.set_sources(&Segment::DockerBridge, || sources);
         for port in self.guarded.values_mut().filter(|port| !port.has_filter) {
-            let protected = port_filter::protect(cx, &port.pair);
+            let protected = protect::protect(cx, &port.pair);
             port.has_filter = protected.is_ok();
             result = result.and(protected);
         }
@@ -239,7 +239,7 @@ impl DockerFirewalls {
         let Some(bridge) = sandbox::docker_bridge(cx)? else { return Ok(()) };
         let mut ports = cx.kernel.host_links()?;
         ports.retain(|port| port.master == Some(bridge) && !self.guarded.contains_key(&port.index));
-        port_filter::release_ports(cx, &Netns::Host, ports.iter().map(|port| port.index).collect())
+        protect::release_ports(cx, &Netns::Host, ports.iter().map(|port| port.index).collect())
     }
 
     /// Reports guarded ports that lack their filter.
@@ -247,7 +247,7 @@ impl DockerFirewalls {
         let existing =
             self.guarded.iter().filter(|(index, _)| matches!(cx.kernel.host_link_by_index(**index), Ok(Some(_))));
         let ports: Vec<_> = existing.map(|(_, port)| port.pair.clone()).collect();
-        port_filter::check(cx, &ports, FindingCode::PolicyNotEnforced)
+        protect::check(cx, &ports, FindingCode::PolicyNotEnforced)
     }
 
     /// Assigns ports to the containers, and returns the names of all ports whose peers have left the host.

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Network, Runtime};
 use policy::Policy;
 
-use crate::registry::runtime_networks::{DOCKER_NAME_LABEL, generated_name};
-use crate::registry::{Registry, trust};
+use crate::cluster::sync::trust;
+use crate::docker::runtime_networks::{DOCKER_NAME_LABEL, generated_name};
+use crate::registry::Registry;
 
 /// The name under which `policy ls`, `status` and `explain` show the substitute for a policy that might apply.
 const UNNAMED: &str = "(unnamed Docker network)";
@@ -85,7 +86,7 @@ impl DockerNames {
 mod tests {
     use super::*;
     use crate::registry::phase::Phase;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     #[test]
     fn policy_covers_a_network_that_has_or_might_have_its_name_in_docker() {

@@ -10,10 +10,10 @@ use policy::{Compiled, Policy};
 
 use crate::Error;
 use crate::context::Context;
+use crate::context::events::EventKind;
 use crate::error::code::ObjectKind;
 use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::{PolicyManager, impact};
-use crate::messages::events::EventKind;
 use crate::schema::access;
 
 /// The maximum number of attempts when other clients change the policies concurrently.

@@ -9,9 +9,9 @@ use policy::Compiled;
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::docker_egress::DockerFirewalls;
+use crate::managers::policy::lan_rulesets::SandboxFirewalls;
 use crate::managers::policy::members::Member;
 use crate::managers::policy::ruleset::Ruleset;
-use crate::managers::policy::sandboxes::SandboxFirewalls;
 
 /// One ruleset for each overlay in use to which a policy applies, and one for all egress interfaces.
 pub(super) struct Firewalls {

@@ -4,13 +4,13 @@ use kernel::KernelEvent;
 use model::view::{EndpointView, Finding};
 use model::{Endpoint, Network, Subject};
 
+use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::host::persist;
-use crate::host::sandbox::SandboxLinks;
+use crate::endpoints::persist;
+use crate::endpoints::sandbox::SandboxLinks;
 use crate::managers::policy::{PolicyManager, docker_egress};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::change::Change;
-use crate::registry::watch_scope::Subscription;
 use crate::{Error, schema};
 
 impl Manager for PolicyManager {

@@ -35,7 +35,7 @@ pub(super) fn is_isolated(compiled: &Compiled, identity: &Identity) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     #[test]
     fn user_is_not_in_the_namespace_of_the_same_name() {

@@ -11,13 +11,13 @@ pub(crate) mod handle;
 mod hooks;
 mod identity;
 mod impact;
+mod isolation;
+mod lan_rulesets;
 mod members;
 pub(crate) mod record;
 mod ruleset;
 mod sandbox_hooks;
-mod sandboxes;
 mod source;
-mod status;
 mod suggestions;
 
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use store::{Entry, Txn};
 
 use crate::Error;
-use crate::machine::system;
+use crate::context::system;
 use crate::schema::{self, POLICY};
 
 /// The maximum size of the record, in bytes. The rest of a transaction is left for keys and the store's epoch.

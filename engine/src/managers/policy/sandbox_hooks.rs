@@ -9,16 +9,17 @@ use plan::{LinkInfo, LinkTag};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox::SandboxLinks;
-use crate::host::{netns, sandbox};
-use crate::managers::policy::{PolicyManager, enforce, identity, sandboxes};
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::docker::runtime_networks;
+use crate::docker::runtime_networks::DOCKER_NAME_LABEL;
+use crate::endpoints::sandbox;
+use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::namespaces;
+use crate::managers::policy::{PolicyManager, enforce, identity, lan_rulesets};
 use crate::managers::{Manager, SandboxNeed};
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
 use crate::nftables::Owner;
 use crate::port_filter::PortId;
-use crate::registry::runtime_networks;
-use crate::registry::runtime_networks::DOCKER_NAME_LABEL;
 
 impl PolicyManager {
     pub(super) fn need(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
@@ -60,7 +61,7 @@ impl PolicyManager {
         }
 
         if endpoint.is_identified() && self.need(cx, network, endpoint) != SandboxNeed::None {
-            sandboxes::check_support(cx, network)?;
+            lan_rulesets::check_support(cx, network)?;
         }
         Ok(())
     }
@@ -79,7 +80,7 @@ impl PolicyManager {
 
         // A container without policies has only its egress port to protect, and that works without BPF.
         if self.need(cx, network, endpoint) != SandboxNeed::None {
-            sandboxes::check_support(cx, network)?;
+            lan_rulesets::check_support(cx, network)?;
         }
         self.enforce_sandbox(cx, network, endpoint)
     }
@@ -117,7 +118,7 @@ impl PolicyManager {
     pub(super) fn release_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         self.unprotected.lock().remove(&endpoint.id);
         if self.need(cx, network, endpoint) == SandboxNeed::Hold {
-            let removed = sandboxes::remove_table(cx, &endpoint.id, &netns::netns_of(&endpoint.attachment));
+            let removed = lan_rulesets::remove_table(cx, &endpoint.id, &namespaces::netns_of(&endpoint.attachment));
             if let Err(error) = removed {
                 tracing::warn!(
                     endpoint = %endpoint.display_name(), %error,
@@ -148,7 +149,7 @@ impl PolicyManager {
             // Other checks report an interface that is missing or cannot be read.
             let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
 
-            if let Err(error) = sandboxes::check_support(cx, network) {
+            if let Err(error) = lan_rulesets::check_support(cx, network) {
                 findings.push(findings::endpoint_finding(FindingCode::PolicyNotEnforced, endpoint, error.to_string()));
             } else if self.need(cx, network, endpoint) == SandboxNeed::Hold && lacks_filter(cx, endpoint, &links) {
                 let message =

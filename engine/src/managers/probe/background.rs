@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use model::view::Finding;
 use model::{FindingCode, LinkName, Network, NetworkId, Subject};
 
+use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
-use crate::managers::probe::lan::{LanListener, Review};
+use crate::managers::probe::lan_listener::{LanListener, Review};
 use crate::managers::probe::listeners::Task;
-use crate::managers::probe::{ProbeManager, addresses};
+use crate::managers::probe::{ProbeManager, address_check};
+use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::registry::{Registry, excluded_addresses};
 
 /// Limit on tracked addresses. Above it, a listener caches only upcoming addresses, and background probing stops for a
 /// network with this many exclusions, because one device may reply for an entire IPv6 range.
@@ -52,7 +53,7 @@ impl ProbeManager {
 
         let Some(lan) = self.ensure_listener(cx, &network) else { return };
         if !still_respond(&lan, &network, &excluded) {
-            addresses::discard_exclusions(cx, &network, &lan, &excluded);
+            address_check::discard_exclusions(cx, &network, &lan, &excluded);
         }
     }
 
@@ -66,7 +67,7 @@ impl ProbeManager {
 
         let seems_occupied = excluded.len() >= MAX_TRACKED_ADDRESSES
             || (excluded.len() >= SAMPLE_SIZE
-                && addresses::upcoming(cx, network, 1).is_empty()
+                && address_check::upcoming(cx, network, 1).is_empty()
                 && !network.settings.dhcp);
         if !seems_occupied {
             return None;
@@ -77,7 +78,7 @@ impl ProbeManager {
             return None;
         }
 
-        let problem = addresses::describe_occupied_range(network);
+        let problem = address_check::describe_occupied_range(network);
         Some(Finding::new(FindingCode::AddressRangeOccupied, Subject::Network, &network.name, problem))
     }
 
@@ -131,7 +132,7 @@ impl ProbeManager {
         if lan.cache_len() > MAX_TRACKED_ADDRESSES {
             let next: BTreeSet<IpAddr> = networks
                 .iter()
-                .flat_map(|network| addresses::upcoming(cx, network, self.lookahead(cx, network)))
+                .flat_map(|network| address_check::upcoming(cx, network, self.lookahead(cx, network)))
                 .collect();
             lan.evict(|address| !next.contains(address));
         }
@@ -180,7 +181,7 @@ fn still_respond(lan: &Arc<LanListener>, network: &Network, excluded: &[IpAddr])
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::host::TestHost;
+    use crate::testing::test_host::TestHost;
 
     /// Two concurrent attaches both check only the next address, but one of them gets the address after it.
     #[test]
@@ -188,7 +189,7 @@ mod tests {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         host.engine.managers.probe.probe_next(&host.engine.cx, &network).unwrap();
-        let second = addresses::upcoming(&host.engine.cx, &network, 2)[1];
+        let second = address_check::upcoming(&host.engine.cx, &network, 2)[1];
         let mac = "02:00:00:00:00:03".parse().unwrap();
         host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
         // Traffic from an address must be noticed even after its probe result has expired.

@@ -43,7 +43,7 @@ mod tests {
     use model::{ErrorCode, FindingCode};
 
     use super::*;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     #[test]
     fn address_of_another_device_is_rejected_and_reported() {

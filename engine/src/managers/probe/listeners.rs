@@ -7,7 +7,7 @@ use std::time::Instant;
 use model::{LinkName, NetworkId};
 use parking_lot::{Condvar, Mutex};
 
-use crate::managers::probe::lan::LanListener;
+use crate::managers::probe::lan_listener::LanListener;
 
 /// The open listeners and the work queue of the probe thread.
 #[derive(Default)]

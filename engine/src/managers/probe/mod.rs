@@ -1,10 +1,10 @@
 //! Detects IP address conflicts with other devices on a LAN (RFC 5227).
 
-pub(crate) mod addresses;
+pub(crate) mod address_check;
 mod background;
 pub(crate) mod conflicts;
 mod hooks;
-mod lan;
+mod lan_listener;
 mod listen;
 mod listeners;
 
@@ -14,7 +14,7 @@ use std::time::Instant;
 use model::EndpointId;
 use parking_lot::Mutex;
 
-use crate::managers::probe::lan::LanListener;
+use crate::managers::probe::lan_listener::LanListener;
 use crate::managers::probe::listeners::Listeners;
 
 /// Owns the listeners on parent interfaces and their probe results.

@@ -6,10 +6,10 @@ use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
 use crate::managers::route_export::{RouteExportManager, exported_endpoints, exporting_networks, missing_routes};
 use crate::managers::{Manager, Repair};
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
 use crate::registry::change::Change;
 
 impl Manager for RouteExportManager {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::Error;
 use crate::context::Context;
-use crate::messages::findings;
+use crate::diagnosis::findings;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 

@@ -13,12 +13,12 @@ use plan::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedKind, ObservedLink, Op, Route
 use super::apply;
 use crate::Error;
 use crate::context::Context;
-use crate::host::netns;
+use crate::interfaces::namespaces;
 use crate::managers::Repair;
 
 /// Protects the subnets in the endpoint's sandbox, if any endpoint there accepts router advertisements.
 pub(super) fn protect_subnets(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
-    let netns = netns::netns_of(&endpoint.attachment);
+    let netns = namespaces::netns_of(&endpoint.attachment);
     if netns == Netns::Host {
         return Ok(());
     }

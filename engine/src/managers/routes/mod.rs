@@ -15,8 +15,8 @@ use plan::{LinkTag, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::netns;
-use crate::host::sandbox::SandboxLinks;
+use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::namespaces;
 use crate::managers::routes::replies::Hairpins;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::nftables::Owner;
@@ -133,5 +133,5 @@ fn apply(cx: &Context, endpoint: &Endpoint, ops: &[Op]) -> Result<(), kernel::Er
     if ops.is_empty() {
         return Ok(());
     }
-    cx.kernel.apply(&netns::netns_of(&endpoint.attachment), LinkTag::of(endpoint.id.as_str()), ops).map(drop)
+    cx.kernel.apply(&namespaces::netns_of(&endpoint.attachment), LinkTag::of(endpoint.id.as_str()), ops).map(drop)
 }

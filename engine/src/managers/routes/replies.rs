@@ -13,7 +13,7 @@ use plan::{LinkTag, ObservedKind, ObservedLink, Op, Route};
 use super::RouteManager;
 use crate::Error;
 use crate::context::Context;
-use crate::host::netns;
+use crate::interfaces::namespaces;
 use crate::nftables::Owner;
 
 /// The contents of the host's table for [`replies::hairpins`].
@@ -58,7 +58,7 @@ fn declare(cx: &Context, owner: &Owner, netns: &Netns, table: Table) {
 impl RouteManager {
     /// Brings the rules in the sandbox of `endpoint` up to date, if it is or was on a LAN.
     pub(super) fn route_replies(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        let netns = netns::netns_of(&endpoint.attachment);
+        let netns = namespaces::netns_of(&endpoint.attachment);
         if netns == Netns::Host || network.settings.driver.is_overlay() {
             return Ok(());
         }

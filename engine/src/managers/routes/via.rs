@@ -8,8 +8,8 @@ use model::{Endpoint, FindingCode, Network, Subject};
 use plan::{LinkTag, ObservedLink};
 
 use crate::context::Context;
-use crate::host::netns;
-use crate::messages::findings;
+use crate::diagnosis::findings;
+use crate::interfaces::namespaces;
 
 /// Reports a missing gateway, and those of the local `endpoints` that can bypass it.
 pub(super) fn check(cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
@@ -61,7 +61,7 @@ fn missing_gateways(cx: &Context, network: &Network) -> Vec<IpAddr> {
 
 /// Describes a client's other uplink. Any network that is not internal is one, because the host forwards DNS queries.
 fn other_exit(cx: &Context, network: &Network, client: &Endpoint) -> Option<String> {
-    let netns = netns::netns_of(&client.attachment);
+    let netns = namespaces::netns_of(&client.attachment);
     if netns == Netns::Host {
         return None;
     }

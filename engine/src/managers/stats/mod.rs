@@ -11,8 +11,7 @@ use parking_lot::Mutex;
 use traffic::{Ledger, NetworkTraffic, Sample};
 
 use crate::Error;
-use crate::context::Context;
-use crate::machine::system;
+use crate::context::{Context, system};
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
 

@@ -11,7 +11,7 @@ use plan::LinkTag;
 use traffic::{Counters, Role};
 
 use crate::context::Context;
-use crate::host::{links, netns};
+use crate::interfaces::{links, namespaces};
 use crate::managers::overlay::OverlayManager;
 
 /// An interface to read.
@@ -35,7 +35,7 @@ impl Source {
     /// namespace of its overlay, and `index` is its interface's last known index.
     pub(super) fn of(endpoint: &Endpoint, role: Role, overlay: Option<&Netns>, index: Option<u32>) -> Option<Self> {
         let tag = LinkTag::of(endpoint.id.as_str());
-        let sandbox = netns::netns_of(&endpoint.attachment);
+        let sandbox = namespaces::netns_of(&endpoint.attachment);
         if sandbox == Netns::Host {
             // The container runtime has not moved the interface into a container yet.
             return None;

@@ -12,9 +12,8 @@ use traffic::{
     TunnelTraffic,
 };
 
-use crate::context::Context;
-use crate::host::namespaces;
-use crate::machine::system;
+use crate::context::{Context, system};
+use crate::interfaces::namespaces;
 use crate::managers::stats::read::Source;
 use crate::managers::stats::{StatsManager, Traffic, read};
 use crate::registry::Registry;

@@ -9,9 +9,9 @@ use plan::wireguard::{Change, address};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::wireguard::{WireguardManager, peers, record, silence, tunnel};
-use crate::messages::findings;
-use crate::messages::findings::AUTO_REPAIR_HINT;
+use crate::diagnosis::findings;
+use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::managers::wireguard::{WireguardManager, kernel_peers, record, silence, tunnel};
 
 impl WireguardManager {
     /// Warns if the tunnel uses wireguard-go.
@@ -59,7 +59,7 @@ impl WireguardManager {
                     Some(key) => tunnel::device_drift(cx, &device, key),
                     None => Vec::new(),
                 };
-                changes.extend(peers::peer_drift(cx, &members, &device));
+                changes.extend(kernel_peers::peer_drift(cx, &members, &device));
                 findings.extend(changes.into_iter().filter_map(describe).map(drift));
             }
             Err(error) => findings.push(finding(FindingCode::InspectionFailed, error.to_string())),

@@ -4,13 +4,13 @@ use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Subject};
 
+use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::host::namespaces;
-use crate::managers::wireguard::{WireguardManager, peers, tunnel};
+use crate::diagnosis::findings;
+use crate::interfaces::namespaces;
+use crate::managers::wireguard::{WireguardManager, kernel_peers, tunnel};
 use crate::managers::{Manager, Repair};
-use crate::messages::findings;
 use crate::registry::change::Change;
-use crate::registry::watch_scope::Subscription;
 use crate::{Error, schema};
 
 impl Manager for WireguardManager {
@@ -56,10 +56,10 @@ impl Manager for WireguardManager {
         let mut is_outdated = false;
         for change in changes {
             self.track_default(change);
-            is_outdated |= peers::apply_change(cx, &mut members, change);
+            is_outdated |= kernel_peers::apply_change(cx, &mut members, change);
         }
 
-        if is_outdated && let Err(error) = peers::sync_peers(cx, &mut members) {
+        if is_outdated && let Err(error) = kernel_peers::sync_peers(cx, &mut members) {
             tracing::warn!(%error, "failed to update the WireGuard peers; will retry");
         }
     }

@@ -9,8 +9,7 @@ use model::{HostId, Timestamp};
 use plan::wireguard::{PrivateKey, PublicKey};
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
-use crate::machine::system;
+use crate::context::{Context, system};
 use crate::managers::wireguard::record;
 use crate::{Error, schema};
 

@@ -5,24 +5,24 @@
 
 mod check;
 mod default;
+pub(crate) mod encrypted_underlay;
 pub(crate) mod handle;
 mod hooks;
+mod kernel_peers;
 mod key;
-mod members;
-mod peers;
+mod peer_hosts;
 mod publish;
 pub(crate) mod record;
 mod rotation;
 mod silence;
 mod tunnel;
-pub(crate) mod underlay;
 
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
 use crate::managers::wireguard::key::HostKey;
-use crate::managers::wireguard::members::Members;
+use crate::managers::wireguard::peer_hosts::Members;
 
 /// Owns this host's WireGuard interface, its private key and its record in the store.
 #[derive(Default)]

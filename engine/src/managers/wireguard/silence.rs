@@ -57,7 +57,7 @@ fn is_hidden(host: &Host, endpoint: SocketAddr, other: &Host) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::context::TestContext;
+    use crate::testing::test_context::TestContext;
 
     #[test]
     fn silence_of_a_host_without_a_key_is_not_blamed_on_its_port() {

@@ -7,9 +7,9 @@ use plan::{ObservedKind, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::namespaces;
+use crate::interfaces::namespaces;
 use crate::managers::wireguard::key::HostKey;
-use crate::managers::wireguard::{TunnelState, WireguardManager, peers};
+use crate::managers::wireguard::{TunnelState, WireguardManager, kernel_peers};
 
 pub(super) const USERSPACE_WARNING: &str = "encrypted overlays use wireguard-go, which is much slower than the \
     kernel's WireGuard; hint: install the wireguard kernel module and reboot";
@@ -80,7 +80,7 @@ impl WireguardManager {
 
         members.active.insert(network.id.clone());
         if state.is_ready {
-            let synced = peers::sync_peers(cx, &mut members);
+            let synced = kernel_peers::sync_peers(cx, &mut members);
             state.is_ready = synced.is_ok();
             return synced;
         }
@@ -106,7 +106,7 @@ impl WireguardManager {
         {
             let mut members = self.members.lock();
             members.link = Some(link);
-            peers::sync_peers(cx, &mut members)?;
+            kernel_peers::sync_peers(cx, &mut members)?;
         }
         state.is_ready = true;
 
@@ -134,7 +134,7 @@ impl WireguardManager {
         let mut members = self.members.lock();
         let was_active = members.active.remove(&network.id);
         if was_active && state.is_ready {
-            peers::sync_peers(cx, &mut members)?;
+            kernel_peers::sync_peers(cx, &mut members)?;
         }
         Ok(())
     }

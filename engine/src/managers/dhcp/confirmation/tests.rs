@@ -7,7 +7,7 @@ use testkit::until;
 
 use super::*;
 use crate::managers::dhcp::renewal::tests::renew_at_age;
-use crate::testing::host::TestHost;
+use crate::testing::test_host::TestHost;
 
 const OLD: [&str; 1] = ["10.9.0.100/24"];
 const NEW: [&str; 1] = ["10.8.0.100/24"];

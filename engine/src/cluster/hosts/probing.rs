@@ -1,0 +1,242 @@
+//! Probes the hosts that the store cannot vouch for. [`Liveness::judge`] draws the conclusions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use model::{Host, HostId};
+
+use crate::cluster::hosts::duplicates;
+use crate::cluster::hosts::host_state::HostState;
+use crate::cluster::hosts::liveness::{Lease, Liveness};
+use crate::cluster::outage::reachability::ConnectionState;
+use crate::cluster::queries::HostRequest;
+use crate::cluster::records::ClusterRecords;
+use crate::context::events::EventKind;
+use crate::context::{Context, threads};
+use crate::managers::overlay::limits;
+use crate::managers::set::Managers;
+
+/// Minimum interval between rounds.
+const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum number of hosts that a round probes, concurrently. During a store outage, every host can be a suspect.
+const PROBES_PER_ROUND: usize = 8;
+/// Number of rounds from one batch of probes for failed hosts to the next. A batch is also [`PROBES_PER_ROUND`].
+const ROUNDS_PER_RECOVERY_PROBE: usize = 5;
+/// Time to wait for the reply to an echo request.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time to wait for a daemon, which allows for a TLS handshake through a member.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Handles the creation, update or expiry of a host's registration.
+pub(in crate::cluster) fn host_changed(cx: &Context, id: &HostId) {
+    let Some(known) = cx.registry.lock().hosts.get(id).cloned() else { return };
+    let host = &known.host;
+    if known.missing_since.is_some() {
+        let kind = if host.shutdown.is_some() { EventKind::HOST_STOP } else { EventKind::HOST_UNKNOWN };
+        cx.events.emit(kind, id.as_str(), &host.name, &[]);
+        return;
+    }
+
+    cx.events.emit(EventKind::HOST_REGISTER, id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
+
+    warn_of_mtu(cx, host);
+    let duplicates = duplicates::duplicate_findings(&cx.registry.lock(), Some(host));
+    for finding in &duplicates {
+        tracing::warn!(host = %finding.name, "{}", finding.message());
+    }
+}
+
+/// Warns about overlays whose MTU is too large for a host's underlay.
+fn warn_of_mtu(cx: &Context, host: &Host) {
+    if host.id != cx.this_host.id {
+        for finding in limits::mtu_findings(cx) {
+            tracing::warn!(overlay = %finding.name, "{}", finding.message());
+        }
+    }
+}
+
+/// Returns what the lease of `known` proves while the store is in `state`.
+fn lease_of(cx: &Context, state: &ConnectionState, known: &HostState) -> Lease {
+    let ttl = cx.config.lease_ttl;
+    let ConnectionState::Reachable { since } = state else {
+        return if known.missing_since.is_some() { Lease::Missing } else { Lease::Unverified };
+    };
+
+    match known.missing_since {
+        // After a store outage, give hosts one lease period to register again.
+        Some(missing) if missing.elapsed().min(since.elapsed()) > ttl => Lease::Expired,
+        Some(_) => Lease::Missing,
+        // A store that recovers extends every lease, including those of hosts that failed during the outage.
+        None if known.liveness.is_down() && since.elapsed() <= 2 * ttl => Lease::Unverified,
+        None => Lease::Held,
+    }
+}
+
+/// Judges all other hosts by their leases, and returns those for which a probe can change something.
+fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<(HostId, Liveness)> {
+    let state = cluster.reachability.state();
+    let mut registry = cx.registry.lock();
+    let mut suspects = Vec::new();
+    let mut cleared = Vec::new();
+    for (id, known) in registry.hosts.iter().filter(|(id, _)| **id != cx.this_host.id) {
+        let is_suspect = match lease_of(cx, &state, known) {
+            Lease::Held => {
+                if known.liveness != Liveness::Alive {
+                    cleared.push(id.clone());
+                }
+                false
+            }
+            Lease::Expired => true,
+            // Until then, the result matters only for DNS. Echo requests alone would misjudge a host that drops them.
+            Lease::Missing | Lease::Unverified => {
+                let has_endpoints = registry.remote.networks_of(id).next().is_some();
+                known.liveness.is_down() || (has_endpoints && cx.queries.is_attached())
+            }
+        };
+        if is_suspect {
+            suspects.push((id.clone(), known.liveness));
+        }
+    }
+
+    for id in &cleared {
+        registry.judge_host(id, Lease::Held, None);
+    }
+    suspects
+}
+
+/// Chooses the suspects that have waited longest for a probe. `probed` has the round of each one's latest probe.
+fn choose(mut suspects: Vec<(HostId, Liveness)>, probed: &mut BTreeMap<HostId, usize>, round: usize) -> Vec<HostId> {
+    probed.retain(|id, _| suspects.iter().any(|(suspect, _)| suspect == id));
+    suspects.sort_by_key(|(id, _)| probed.get(id).copied());
+    let (failed, others): (Vec<_>, Vec<_>) = suspects.into_iter().partition(|(_, state)| *state == Liveness::Failed);
+
+    let mut chosen: Vec<HostId> = others.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id).collect();
+    // The containers of a failed host can come back without its daemon.
+    if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) {
+        chosen.extend(failed.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id));
+    }
+    for id in &chosen {
+        probed.insert(id.clone(), round);
+    }
+    chosen
+}
+
+/// Records the result of a probe. The lease is read afterward, because the host may have registered meanwhile.
+fn record_probe(cx: &Context, cluster: &ClusterRecords, id: &HostId, responds: bool) {
+    let state = cluster.reachability.state();
+    let mut registry = cx.registry.lock();
+    let Some(known) = registry.hosts.get(id).cloned() else { return };
+    let has_changed = registry.judge_host(id, lease_of(cx, &state, &known), Some(responds));
+    let is_expected = registry.is_stopped(&known);
+    drop(registry);
+
+    if has_changed && !known.has_failed() && !is_expected {
+        cx.events.emit(EventKind::HOST_FAILED, id.as_str(), &known.host.name, &[("vtep", known.host.vtep.to_string())]);
+    }
+}
+
+/// Returns whether a host responds at its VTEP, through the WireGuard tunnel or with its daemon. Only the first two
+/// work without the daemon, and only the last two through NAT or a firewall that drops ICMP.
+fn responds(cx: &Context, managers: &Managers, id: &HostId) -> bool {
+    answers_probe(cx, id)
+        || managers.wireguard.probe_peer(cx, id, PROBE_TIMEOUT) == Some(Ok(()))
+        || cx.queries.call(id, &HostRequest::Ping, QUERY_TIMEOUT).is_some()
+}
+
+/// Returns whether a host's VTEP responds to a probe. Returns `true` if the probe cannot be sent.
+pub(super) fn answers_probe(cx: &Context, id: &HostId) -> bool {
+    let registry = cx.registry.lock();
+    let host = registry.hosts.get(id).map(|known| &known.host).filter(|host| !duplicates::was_rebuilt(&registry, host));
+    let Some(host) = host else { return false };
+    let vtep = host.vtep;
+
+    // A private address from another site can also exist on this host's LAN, or on this host.
+    let is_hidden = registry.hosts.get(&cx.this_host.id).is_some_and(|this| host.is_hidden_from(&this.host));
+    let uses_vtep = registry
+        .remote
+        .networks_of(id)
+        .filter_map(|network| registry.networks.get(network))
+        .any(|network| network.settings.driver.is_overlay() && !network.settings.encrypted);
+    drop(registry);
+    if is_hidden && !uses_vtep {
+        return false;
+    }
+
+    cx.kernel.probe(vtep, PROBE_TIMEOUT).unwrap_or_else(|error| {
+        tracing::warn!(%vtep, %error, "failed to probe the VTEP; keeping its endpoints");
+        true
+    })
+}
+
+/// Restores the results of the probes from before a restart of the daemon.
+fn restore_down_hosts(cx: &Context, managers: &Managers) {
+    let down = managers.dns.down_hosts();
+    let mut registry = cx.registry.lock();
+    for id in &down {
+        registry.judge_host(id, Lease::Unverified, Some(false));
+    }
+}
+
+fn down_hosts(cx: &Context) -> BTreeSet<HostId> {
+    let registry = cx.registry.lock();
+    registry.hosts.values().filter(|known| known.liveness.is_down()).map(|known| known.host.id.clone()).collect()
+}
+
+/// Returns the pause between the rounds of the threads that contact other hosts.
+pub(in crate::cluster) fn round_interval(cx: &Context) -> Duration {
+    (cx.config.lease_ttl / 4).clamp(MIN_ROUND_INTERVAL, Duration::from_secs(1))
+}
+
+/// Checks the liveness of the other hosts periodically, until shutdown.
+pub(crate) fn detect_failures(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
+    restore_down_hosts(cx, managers);
+
+    let signal = &cx.threads.signal;
+    let mut next = Instant::now() + round_interval(cx);
+    let mut probed = BTreeMap::new();
+    let mut round = 0_usize;
+    while signal.wait(signal.wakes(), next.saturating_duration_since(Instant::now())) {
+        if Instant::now() < next {
+            continue;
+        }
+
+        let chosen = choose(find_suspects(cx, cluster), &mut probed, round);
+        let results = threads::concurrently(&chosen, |id| responds(cx, managers, id));
+        for (id, result) in chosen.iter().zip(results) {
+            if let Some(responds) = result {
+                record_probe(cx, cluster, id, responds);
+            }
+        }
+        if !chosen.is_empty() {
+            managers.deliver_changes(cx);
+        }
+
+        managers.dns.set_down_hosts(cx, &down_hosts(cx));
+        managers.egress.refresh_rules(cx);
+        next = Instant::now() + round_interval(cx);
+        round = round.wrapping_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_suspect_is_probed_with_bounded_work_per_round() {
+        let state = |number: u8| if number < 10 { Liveness::Failed } else { Liveness::Alive };
+        let suspects: Vec<_> = (0..200).map(|number| (HostId::from_entropy([number; 32]), state(number))).collect();
+        let mut probed = BTreeMap::new();
+        for round in 0..50_usize {
+            let batches = if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) { 2 } else { 1 };
+            assert_eq!(choose(suspects.clone(), &mut probed, round).len(), batches * PROBES_PER_ROUND);
+        }
+        assert_eq!(probed.len(), suspects.len());
+    }
+
+    #[test]
+    fn a_few_failed_hosts_do_not_wait_for_each_other() {
+        let failed: Vec<_> = (0..5).map(|number| (HostId::from_entropy([number; 32]), Liveness::Failed)).collect();
+        assert_eq!(choose(failed, &mut BTreeMap::new(), 0).len(), 5);
+    }
+}

@@ -1,0 +1,111 @@
+//! Keeps this host registered in the shared store under a lease.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use store::LeaseId;
+
+use crate::cluster::hosts::clone_detection;
+use crate::cluster::records::ClusterRecords;
+use crate::context::Context;
+use crate::context::this_host::HostAddress;
+use crate::interfaces::host_ip;
+use crate::managers::set::Managers;
+use crate::reconcile::repair;
+use crate::schema;
+
+/// Registers this host and renews its lease three times per TTL, until shutdown.
+pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
+    let signal = &cx.threads.signal;
+    let mut lease: Option<LeaseId> = None;
+    let mut next = Instant::now();
+    let mut warned = false;
+
+    loop {
+        let wakes = signal.wakes();
+        if cx.threads.is_stopping() {
+            return;
+        }
+        if cluster.reachability.take_unregistered() {
+            lease = None;
+            next = Instant::now();
+        }
+
+        if Instant::now() >= next {
+            match renew(cx, lease) {
+                Ok(renewed) => {
+                    detect_clone(cx);
+                    lease = Some(renewed);
+                    warned = false;
+                    next = Instant::now() + cx.config.lease_ttl / 3;
+                }
+                Err(error) => {
+                    cx.records.report_failure(&error);
+                    if !warned {
+                        tracing::warn!(%error, "failed to register this host in the store; will retry");
+                        warned = true;
+                    }
+                    next = Instant::now() + (cx.config.lease_ttl / 6).min(Duration::from_millis(500));
+
+                    // Only this error proves that the lease expired. A lease can survive a store outage.
+                    if matches!(error, store::Error::NoLease { .. }) {
+                        // The lease may be missing because the store was replaced, so list the store again.
+                        cluster.reachability.request_relist();
+                        lease = None;
+                    }
+                }
+            }
+        }
+
+        signal.wait(wakes, next.saturating_duration_since(Instant::now()));
+    }
+}
+
+/// Renews the registration under `lease`, or registers this host if there is none.
+fn renew(cx: &Context, lease: Option<LeaseId>) -> Result<LeaseId, store::Error> {
+    let Some(lease) = lease else { return register(cx) };
+    cx.store.keep_alive(lease)?;
+    if is_record_outdated(cx) {
+        put_this_host(cx, lease)?;
+    }
+    Ok(lease)
+}
+
+/// Notes another daemon that has replaced this host's registration. A clone that starts during a store outage cannot
+/// find out that it is one.
+fn detect_clone(cx: &Context) {
+    let id = &cx.this_host.id;
+    let here = &cx.this_host.namespace;
+    let is_suspect = cx.registry.lock().hosts.get(id).is_some_and(|known| known.host.machine.as_ref() != Some(here));
+    // The registry may still have this host's registration from before a reboot.
+    let clone = if is_suspect { clone_detection::registered_elsewhere(&*cx.store, id, here) } else { None };
+    cx.registry.lock().twin = clone.map(|(host, _)| host);
+}
+
+fn register(cx: &Context) -> Result<LeaseId, store::Error> {
+    let lease = cx.store.grant(cx.config.lease_ttl)?;
+    put_this_host(cx, lease)?;
+    Ok(lease)
+}
+
+/// Writes this host's record under `lease`, plus a permanent copy. Does not renew the lease.
+fn put_this_host(cx: &Context, lease: LeaseId) -> Result<(), store::Error> {
+    let host = host_ip::local_host_record(cx);
+    cx.store.commit(schema::put_host(&host, lease).put(schema::known_key(&host.id), schema::json(&host)))?;
+    tracing::info!(host = %host.name, vtep = %host.vtep, mtu = host.underlay_mtu, "host registered");
+    Ok(())
+}
+
+/// Changes this host's underlay address, publishes it to the cluster and updates the local overlays.
+pub(crate) fn set_address(cx: &Context, managers: &Managers, vtep: IpAddr, local: IpAddr, gossip: Option<SocketAddr>) {
+    let old = cx.this_host.replace_address(HostAddress { vtep: Some(vtep), local: Some(local), gossip });
+    tracing::warn!(old = old.vtep.map(tracing::field::display), new = %vtep, "underlay address changed");
+    cx.records.reregister();
+    repair::reconcile_all(cx, managers);
+}
+
+/// Returns whether the underlay MTU or the public address differs from the one that this host registered.
+fn is_record_outdated(cx: &Context) -> bool {
+    let registered = cx.registry.lock().hosts.get(&cx.this_host.id).map(|h| (h.host.underlay_mtu, h.host.nat));
+    registered.is_some_and(|(mtu, nat)| mtu != host_ip::underlay_mtu(cx) || nat != host_ip::nat(cx))
+}

@@ -1,0 +1,336 @@
+//! Moves a host's records between its embedded store and a cluster's store, while no engine is running.
+//!
+//! Both directions are idempotent and change nothing in the kernel. The next engine to start adopts the records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::Record;
+use model::{Endpoint, ErrorCode, HostId, Name, Network, NetworkId, Runtime};
+use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
+
+use crate::addresses::claim_record::Claim;
+use crate::addresses::{claim_record, hint_record};
+use crate::cluster::epoch::epoch_keys;
+use crate::cluster::outage::local_copies;
+use crate::cluster::outage::local_copies::COMPLETE;
+use crate::context::this_host;
+use crate::docker::binding;
+use crate::docker::runtime_networks::{Binding, BindingState};
+use crate::endpoints::podman;
+use crate::managers::policy::record;
+use crate::records::export;
+use crate::schema::{SNAPSHOT, access, host_addresses};
+use crate::{Error, schema};
+
+/// The key prefixes of the records that [`check`] needs.
+pub const CHECKED: [&str; 2] = [schema::NETWORKS, schema::POLICY];
+
+/// The records that apply to a whole host or cluster.
+const SETTINGS: [&str; 2] = [schema::ENCRYPTION_DEFAULT, schema::POLICY];
+
+/// Maximum number of conflicts listed in an error message.
+const MAX_LISTED: usize = 10;
+
+/// Returns the ID of the host that owns the embedded store `local`.
+///
+/// # Errors
+/// Fails if the store cannot be read.
+pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
+    this_host::load_or_create_host_id(local)
+}
+
+/// Checks that the records of a standalone host can be added to a cluster that has the records `shared`.
+///
+/// # Errors
+/// Fails with a list of the conflicting names, VNIs, subnets, IP addresses or policies.
+pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
+    let ours = outgoing(local)?;
+    check_records(local, &ours, shared)?;
+    record::check_policies_survive_join(&ours, shared)
+}
+
+/// Adds the records of a standalone host to a cluster's store.
+///
+/// # Errors
+/// Fails like [`check`] before it writes anything, or if a store fails.
+pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
+    epoch_keys::check_store_format(shared).map_err(Error::store("join", "the cluster"))?;
+    let ours = outgoing(local)?;
+    let theirs = list(shared)?;
+    check_records(local, &ours, &theirs)?;
+
+    // The first host's settings become those of the cluster.
+    let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
+    if !is_first {
+        record::check_policies_survive_join(&ours, &theirs)?;
+    }
+
+    let mut present: BTreeSet<String> = theirs.iter().map(|entry| entry.key.clone()).collect();
+    let mut space = theirs.iter().find(|entry| entry.key == schema::ADDRESS_SPACE).map(|entry| entry.revision);
+    // Other hosts are running, so each object is written in the same transaction as its name and claims.
+    let networks = networks(&ours);
+    for (network, entry) in networks.values() {
+        let txn = schema::put_network_record(network, entry.value.clone(), Some(space));
+        space = create(shared, &mut present, &entry.key, txn)?.or(space);
+    }
+    for (endpoint, entry) in endpoints(&ours) {
+        let Some((network, _)) = networks.get(&endpoint.network) else { continue };
+        let txn = schema::put_endpoint(network, &local_copies::stored_endpoint(&endpoint), None);
+        let txn = schema::reuse_claims(txn, &endpoint.host, |key| theirs.iter().find(|entry| entry.key == key));
+        create(shared, &mut present, &entry.key, txn)?;
+    }
+
+    let mut prefixes = vec![schema::HOST_ACCESS, schema::CLAIMS, hint_record::PREVIOUS_ASSIGNMENTS];
+    if is_first {
+        prefixes.extend(SETTINGS);
+    }
+    for prefix in prefixes {
+        for entry in ours.iter().filter(|entry| entry.key.starts_with(prefix)) {
+            create(shared, &mut present, &entry.key, put_with_claims(entry, &ours))?;
+        }
+    }
+
+    forget_taken_addresses(local, &ours, &theirs)?;
+
+    // A tombstone from an earlier membership would make this host detach the endpoints that it just brought.
+    let txn = Txn::new().delete(schema::removed_key(&host_id(local)?));
+    access::commit_to(shared, "clear", "the removal of this host", txn)
+}
+
+/// Deletes the ledger's records of addresses that have another owner in the cluster, because they would count as proof.
+fn forget_taken_addresses(local: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
+    let host = host_id(local)?;
+    let own_keys: BTreeSet<&str> = ours.iter().map(|entry| entry.key.as_str()).collect();
+
+    for claim in theirs.iter().filter(|entry| entry.key.starts_with(schema::CLAIMS)) {
+        if own_keys.contains(claim.key.as_str()) && !claim_record::belongs_to(&claim.value, &host) {
+            let txn = Txn::new().delete(claim_record::record_key(&claim.key));
+            access::commit_to(local, "release", "the address of a stopped container", txn)?;
+        }
+    }
+    Ok(())
+}
+
+/// Commits `txn` and returns its revision, unless `key` is already `present`.
+fn create(shared: &dyn Store, present: &mut BTreeSet<String>, key: &str, txn: Txn) -> Result<Option<u64>, Error> {
+    if present.contains(key) {
+        return Ok(None);
+    }
+    present.extend(txn.changes.iter().map(|change| change.key().to_owned()));
+    Ok(Some(shared.commit(txn).map_err(Error::store("write", key))?.revision))
+}
+
+/// Builds the transaction that creates `entry` and, for a host-access record, its claims among `all`.
+fn put_with_claims(entry: &Entry, all: &[Entry]) -> Txn {
+    let mut txn = Txn::new().absent(&entry.key).put(&entry.key, entry.value.clone());
+    if let Some((network, host)) = host_addresses::parse_key(&entry.key) {
+        let owner = host_addresses::owner(&network, &host);
+        for claim in all.iter().filter(|claim| claim.value == owner) {
+            txn = txn.absent(&claim.key).put(&claim.key, claim.value.clone());
+        }
+    }
+    txn
+}
+
+/// Rebuilds the records of a standalone host from its cached snapshot, so the cluster need not be reachable.
+///
+/// The host keeps its own endpoints and the networks that it uses or created, or all networks if `keep_all` is set.
+///
+/// # Errors
+/// Fails if the embedded store fails.
+pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
+    if local.get(COMPLETE).map_err(Error::store("read", COMPLETE))?.is_none() {
+        // No engine has run in the cluster, so the standalone records are still current.
+        return Ok(());
+    }
+
+    let host = host_id(local)?;
+    let all = list(local)?;
+    let cached: Vec<Entry> = all
+        .iter()
+        .filter_map(|entry| Some(Entry { key: entry.key.strip_prefix(SNAPSHOT)?.to_owned(), ..entry.clone() }))
+        .collect();
+    let own: Vec<Endpoint> =
+        endpoints(&cached).map(|(endpoint, _)| endpoint).filter(|endpoint| endpoint.host == host).collect();
+    let kept: Vec<Record> = all
+        .iter()
+        .filter(|entry| entry.key.starts_with(claim_record::RECORDS))
+        .filter_map(|entry| schema::read(&entry.key, &entry.value).ok())
+        .collect();
+    let bindings = all.iter().filter(|entry| entry.key.starts_with(binding::PREFIX));
+    let bound: BTreeSet<NetworkId> =
+        bindings.filter_map(|entry| Some(schema::read::<Binding>(&entry.key, &entry.value).ok()?.network)).collect();
+
+    let settings = cached.iter().filter(|entry| SETTINGS.contains(&entry.key.as_str()));
+    let mut desired: BTreeMap<_, _> = settings.map(|entry| (entry.key.clone(), entry.value.clone())).collect();
+    for (id, (network, entry)) in networks(&cached) {
+        let own: Vec<_> = own.iter().filter(|endpoint| endpoint.network == id).collect();
+        let is_creator = !network.is_from_other_client(&host)
+            && network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(&host));
+        if own.is_empty() && !is_creator && !keep_all && !bound.contains(&id) {
+            continue;
+        }
+
+        desired.extend(puts(schema::put_network_record(&network, entry.value.clone(), None)));
+        desired.extend(own.into_iter().flat_map(|endpoint| puts(schema::put_endpoint(&network, endpoint, None))));
+        let host_access = host_addresses::key(&id, &host);
+        let previous = hint_record::prefix(&id);
+        let related = cached.iter().filter(|entry| entry.key == host_access || entry.key.starts_with(&previous));
+        desired.extend(related.map(|entry| (entry.key.clone(), entry.value.clone())));
+
+        for record in kept.iter().filter(|record| record.is_held && record.place.network == id) {
+            desired.insert(record.place.key.clone(), Claim::new(&host).value());
+        }
+    }
+
+    replace_records(local, all, desired)
+}
+
+/// Writes the `desired` records, and deletes all other shared records among `existing`.
+fn replace_records(local: &dyn Store, existing: Vec<Entry>, desired: BTreeMap<String, Vec<u8>>) -> Result<(), Error> {
+    let mut changes: Vec<Change> = existing
+        .into_iter()
+        .map(|entry| entry.key)
+        .filter(|key| export::is_shared_record(key))
+        .filter(|key| !desired.contains_key(key))
+        .map(Change::Delete)
+        .collect();
+    changes.extend(desired.into_iter().map(|(key, value)| Change::Put { key, value, lease: None }));
+
+    for part in changes.chunks(MAX_OPERATIONS / 2) {
+        let txn = Txn { conditions: Vec::new(), changes: part.to_vec() };
+        access::commit_to(local, "save", "the standalone records", txn)?;
+    }
+    Ok(())
+}
+
+fn list(store: &dyn Store) -> Result<Vec<Entry>, Error> {
+    Ok(store.list("").map_err(Error::store("list", "the records"))?.0)
+}
+
+/// Returns a standalone host's records as a cluster stores them.
+fn outgoing(local: &dyn Store) -> Result<Vec<Entry>, Error> {
+    let mut entries = list(local)?;
+    entries.retain(|entry| export::is_shared_record(&entry.key));
+    export::to_cluster_layout(&mut entries, &host_id(local)?);
+    Ok(entries)
+}
+
+fn networks(entries: &[Entry]) -> BTreeMap<NetworkId, (Network, &Entry)> {
+    let records = entries.iter().filter(|entry| entry.key.starts_with(schema::NETWORKS));
+    let valid = records.filter_map(|entry| Some((schema::validate::network(&entry.key, &entry.value).ok()?, entry)));
+    valid.map(|(network, entry)| (network.id.clone(), (network, entry))).collect()
+}
+
+fn endpoints(entries: &[Entry]) -> impl Iterator<Item = (Endpoint, &Entry)> {
+    let records = entries.iter().filter(|entry| entry.key.starts_with(schema::ENDPOINTS));
+    records.filter_map(|entry| Some((schema::read(&entry.key, &entry.value).ok()?, entry)))
+}
+
+fn puts(txn: Txn) -> impl Iterator<Item = (String, Vec<u8>)> {
+    txn.changes.into_iter().filter_map(|change| match change {
+        Change::Put { key, value, .. } => Some((key, value)),
+        Change::Delete(_) => None,
+    })
+}
+
+fn check_records(store: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
+    let local = networks(ours);
+    let shared = networks(theirs);
+    let mut conflicts = Vec::new();
+    for (network, _) in local.values().filter(|(network, _)| !shared.contains_key(&network.id)) {
+        // Networks that already coexist on this host may share a subnet.
+        let others = shared.values().filter(|(other, _)| !local.contains_key(&other.id));
+        conflicts.extend(others.filter_map(|(other, _)| conflict(network, other)));
+    }
+
+    if conflicts.is_empty() {
+        let values: BTreeMap<&str, &[u8]> = theirs.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
+        let taken = ours
+            .iter()
+            .filter(|entry| values.get(&entry.key[..]).is_some_and(|value| is_contested(entry, value, ours)));
+        let described = taken.filter_map(|entry| export::describe_unique_key(&entry.key));
+        conflicts.extend(described.map(|object| format!("{object} is in use in the cluster")));
+    }
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+
+    conflicts.truncate(MAX_LISTED);
+    let list = conflicts.join(", ");
+    let twin = local.values().map(|(network, _)| network).find(|network| {
+        !shared.contains_key(&network.id) && shared.values().any(|(other, _)| can_replace(other, network))
+    });
+    let hint = match twin {
+        Some(network) => replacement_hint(store, network)?,
+        None => "remove them on this host or in the cluster, then try again".to_owned(),
+    };
+    Err(Error::Conflict(
+        ErrorCode::StoreConflict,
+        format!("this host's networks conflict with the cluster's: {list}; hint: {hint}"),
+    ))
+}
+
+/// Returns whether `trunkline setup` can move this host's containers from `network` to the cluster's `other`.
+fn can_replace(other: &Network, network: &Network) -> bool {
+    // A network that Docker created disappears with Docker's, and may belong to a Compose project.
+    let is_from_docker = network.labels.contains_key(&Runtime::Docker.network_label());
+    other.name == network.name
+        && other.settings.driver.kind() == network.settings.driver.kind()
+        && other.settings.dhcp
+        && network.settings.dhcp
+        && !is_from_docker
+}
+
+/// Returns the steps that replace `network` with the cluster's network of the same name. They delete no container.
+fn replacement_hint(local: &dyn Store, network: &Network) -> Result<String, Error> {
+    let name = network.name.as_str();
+    let mut commands = Vec::new();
+    for entry in local.list(binding::PREFIX).map_err(Error::store("list", binding::PREFIX))?.0 {
+        let Ok(bound) = schema::read::<Binding>(&entry.key, &entry.value) else { continue };
+        if bound.network == network.id && bound.runtime == Runtime::Docker && bound.state != BindingState::Removed {
+            let reference = bound.name.as_ref().map_or(bound.id.as_str(), Name::as_str);
+            commands.push(format!("`docker network rm {reference}`"));
+        }
+    }
+
+    // Podman's network stays, because it finds its target by name and can be removed only with its containers.
+    let force = if podman::networks()?.contains_key(name) { " --force" } else { "" };
+    commands.push(format!("`trunkline network rm{force} {name}`"));
+
+    let setup = if name == "lan" { "trunkline setup".to_owned() } else { format!("trunkline setup --name {name}") };
+    Ok(format!(
+        "to use the cluster's {name}, stop this host's containers on it, run {}, and repeat the join; then run \
+         `{setup}`, and start the containers again",
+        commands.join(" and ")
+    ))
+}
+
+/// Returns whether this host needs the key of `entry`, which has the value `theirs` in the cluster.
+fn is_contested(entry: &Entry, theirs: &[u8], ours: &[Entry]) -> bool {
+    let Some(address) = schema::parse_claim(&entry.key) else { return theirs != entry.value };
+    let Some(own) = Claim::read(&entry.value) else { return false };
+    if Claim::read(theirs).is_some_and(|other| other.host == own.host && other.host_access == own.host_access) {
+        return false;
+    }
+
+    // A stopped container gets another address.
+    own.host_access.is_some()
+        || endpoints(ours).any(|(endpoint, _)| endpoint.ep_iface.addresses().any(|used| used.addr() == address))
+}
+
+fn conflict(network: &Network, other: &Network) -> Option<String> {
+    let name = &network.name;
+    let other_name = &other.name;
+    if name == other_name {
+        return Some(format!("both have a network named {name}"));
+    }
+
+    let mut pairs = network.subnets.iter().flat_map(|a| other.subnets.iter().map(move |b| (a.prefix, b.prefix)));
+    if let Some((ours, theirs)) = pairs.find(|(a, b)| a.contains(b) || b.contains(a)) {
+        return Some(format!("subnet {ours} of {name} overlaps {theirs} of {other_name}"));
+    }
+
+    let vni = network.vni?;
+    (other.vni == Some(vni)).then(|| format!("{name} and {other_name} both use VNI {vni}"))
+}

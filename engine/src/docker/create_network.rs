@@ -1,0 +1,314 @@
+//! Handles Docker's request to create a network, by creating a Trunkline network or joining an existing one.
+//!
+//! Networks join by name, but Docker reveals a name only after the driver has created the network. Without `-o name`,
+//! the request therefore has one of two preliminary outcomes, which [`super::naming`] makes final:
+//!
+//! - A *provisional* network with a generated name, if one can be created.
+//! - A *tentative* binding, if a network with the same definition already has the subnet.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use model::option::{DHCP, ENCRYPTED, canonical_key};
+use model::view::NetworkCreated;
+use model::{AddressRange, ErrorCode, Network, NetworkSpec, Parent, Runtime};
+
+use crate::Error;
+use crate::addresses::state::address_space::DOCKER_HOST_LABEL;
+use crate::addresses::state::pools::{PendingPool, PoolId};
+use crate::context::Context;
+use crate::context::locks::Lock;
+use crate::docker::definition::Definition;
+use crate::docker::runtime_networks::{
+    Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name,
+};
+use crate::docker::{binding, definition, pending_pools, pool, remove_network, runtime_names};
+use crate::managers::set::Managers;
+use crate::networks::{create, default_subnet, define, local_parent};
+
+/// The maximum number of attempts while other hosts create or remove networks.
+const MAX_ATTEMPTS: u32 = 250;
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// A container runtime's description of one of its networks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RuntimeNetwork {
+    /// The runtime's ID for the network.
+    pub id: String,
+    /// The existing Trunkline network to bind to. If `None`, the network that `spec` names is created or joined.
+    pub existing: Option<String>,
+    /// The requested configuration. IP ranges are taken from the pools that the runtime requested earlier.
+    ///
+    /// If the name is empty and will be reported later, the labels include [`DOCKER_PROVISIONAL_LABEL`].
+    pub spec: NetworkSpec,
+}
+
+/// A request whose pools have been taken out of IPAM.
+struct Request<'a> {
+    id: &'a str,
+    definition: Definition,
+    pools: &'a [PendingPool],
+}
+
+/// Maps a runtime's network to an existing Trunkline network, or creates one for it. Idempotent.
+pub(crate) fn bind_network(
+    cx: &Context,
+    managers: &Managers,
+    network: &RuntimeNetwork,
+) -> Result<NetworkCreated, Error> {
+    remove_network::finish_removals(cx, managers);
+    let _network_guard = cx.locks.take([Lock::DockerNetwork(network.id.clone())]);
+    if let Ok(bound) = binding::bound_network(cx, &network.id) {
+        // An earlier attempt may have been interrupted before these steps.
+        pending_pools::delete_network_pool_records(cx, &bound)?;
+        binding::publish_holds(cx);
+        return Ok(NetworkCreated { id: bound.id, warnings: Vec::new() });
+    }
+
+    let mut spec = network.spec.clone();
+    // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
+    spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
+    let pools = pending_pools::take_pools(cx, &mut spec)?;
+    let dhcp = match &network.existing {
+        Some(name) => cx.registry.lock().network(name).is_ok_and(|existing| existing.settings.dhcp),
+        None => model::option::effective(&spec.options).contains_key(DHCP.key),
+    };
+
+    let bound = Definition::new(spec, &pools, dhcp).and_then(|definition| {
+        let request = Request { id: &network.id, definition, pools: &pools };
+        retry_while_busy(|| match &network.existing {
+            Some(name) => select(cx, &request, name),
+            None => create_or_join(cx, managers, &request),
+        })
+    });
+    match bound {
+        Ok(created) => {
+            pending_pools::delete_pool_records(cx, pools.iter().map(|pool| pool.id))?;
+            Ok(created)
+        }
+        Err(error) => {
+            pending_pools::restore_pools(cx, pools);
+            Err(error)
+        }
+    }
+}
+
+/// Repeats `attempt` until it has a result. It returns `None` while it depends on another host's operation.
+pub(super) fn retry_while_busy<T>(attempt: impl Fn() -> Result<Option<T>, Error>) -> Result<T, Error> {
+    for _ in 0..MAX_ATTEMPTS {
+        match attempt()? {
+            Some(result) => return Ok(result),
+            None => std::thread::sleep(RETRY_DELAY),
+        }
+    }
+    Err(Error::Conflict(ErrorCode::Busy, "another host is creating or removing the network; hint: try again".into()))
+}
+
+/// The outcome of one attempt, or `None` if it must be repeated.
+type Attempt = Result<Option<NetworkCreated>, Error>;
+
+fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
+    let network = cx.registry.lock().network(name)?.clone();
+    let parent = Parent::from_options(&request.definition.spec.options);
+    request.definition.check_selection(cx, &network)?;
+
+    // Docker requests addresses, which are probed on the parent, before it creates an endpoint.
+    local_parent::adopt(cx, &network, &parent)?;
+    let network = local_parent::with_local_parent(cx, network)?;
+    bind(cx, request, &network, BindingState::Confirmed)
+}
+
+fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+    if network.settings.dhcp {
+        check_pools_unused(cx, &request.definition, Some(network))?;
+    }
+
+    let placeholders = request.definition.placeholders(network);
+    let binding = Binding { placeholders, state, ..Binding::new(Runtime::Docker, request.id, &network.id) };
+    let has_joined = binding::join_network(cx, network, &binding)?;
+    Ok(has_joined.then(|| NetworkCreated { id: network.id.clone(), warnings: Vec::new() }))
+}
+
+fn join(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+    define::adopt_definition(cx, network, &request.definition.check_join(cx, network)?)?;
+    bind(cx, request, network, state)
+}
+
+fn create(
+    cx: &Context,
+    managers: &Managers,
+    definition: &Definition,
+    spec: &NetworkSpec,
+) -> Result<NetworkCreated, Error> {
+    check_pools_unused(cx, definition, None)?;
+    let created = create::create_network(cx, managers, spec)?;
+    for warning in &created.warnings {
+        tracing::warn!(network = spec.name, "{warning}");
+    }
+    Ok(created)
+}
+
+fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> Attempt {
+    let spec = new_spec(cx, request)?;
+    if !spec.subnets.is_empty() {
+        request.definition.check_settings(&spec.resolve()?.settings)?;
+    }
+
+    let named = || cx.registry.lock().networks.named(&spec.name).cloned();
+    if let Some(network) = named() {
+        let is_ready = cx.registry.lock().networks.is_ready(&network.id) && !network.in_delete;
+        return if is_ready { join(cx, request, &network, BindingState::Confirmed) } else { Ok(None) };
+    }
+
+    default_subnet::reject_default_pool(cx, &spec, request.pools)?;
+    // Docker names a network only after creating it, so its predecessor may be leaving under another name.
+    let may_be_leaving = cx.registry.lock().networks.is_any_leaving();
+    let error = match create(cx, managers, &request.definition, &spec) {
+        Ok(created) => return Ok(Some(created)),
+        Err(error) => error,
+    };
+
+    match error.code() {
+        ErrorCode::NetworkExists => Ok(None),
+        ErrorCode::SubnetOverlap | ErrorCode::VniInUse | ErrorCode::ParentInUse => {
+            if may_be_leaving || named().is_some() || new_spec(cx, request)?.subnets != spec.subnets {
+                // Another host has just taken the name or the chosen subnet, or is giving it up.
+                Ok(None)
+            } else if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL) {
+                join_tentatively(cx, request, error)
+            } else {
+                Err(error)
+            }
+        }
+        _ => Err(error),
+    }
+}
+
+/// Returns the specification of the network to create. Replaces a default subnet that another host has taken.
+fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
+    let Request { id, definition, .. } = request;
+    let mut spec = definition.spec.clone();
+    if spec.name.is_empty() {
+        spec.name = generated_name(id);
+    }
+
+    spec.labels.insert(Runtime::Docker.network_label(), (*id).to_owned());
+    if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
+        let mut settings: Vec<String> = definition.given_subnets().map(|subnet| subnet.to_string()).collect();
+        if definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED.key) {
+            settings.push(ENCRYPTED.key.to_owned());
+        }
+        *given = settings.join(" ");
+    }
+
+    let placeholders: Vec<_> =
+        definition.pools.iter().filter(|pool| is_placeholder(definition, pool)).map(ToString::to_string).collect();
+    if !placeholders.is_empty() {
+        spec.labels.insert(DEFAULT_POOLS_LABEL.into(), placeholders.join(" "));
+    }
+    if definition.dhcp
+        && let Some(host) = cx.records.origin()
+    {
+        spec.labels.insert(DOCKER_HOST_LABEL.into(), host.to_string());
+    }
+
+    // IPv6 subnets are random. A default subnet on a LAN is rejected anyway.
+    if definition.spec.driver == "overlay"
+        && let Some(taken) = definition.chosen.iter().find(|chosen| chosen.addr().is_ipv4() && is_taken(cx, chosen))
+    {
+        definition::remove_subnet(&mut spec, *taken);
+        spec.subnets.insert(0, pool::default_ipv4_subnet(cx)?.to_string());
+    }
+
+    if definition.uses_docker_ipam() && model::option::effective(&spec.options).contains_key("host_access") {
+        spec.ip_ranges = definition.subnets().flat_map(highest_first).map(|range| range.to_string()).collect();
+    }
+    Ok(default_subnet::without_parent_subnet(spec))
+}
+
+fn is_placeholder(definition: &Definition, pool: &PoolId) -> bool {
+    definition.chosen.contains(&pool.subnet) || pool.serial > 0 || (definition.dhcp && pool.subnet.addr().is_ipv4())
+}
+
+/// Returns whether `prefix` overlaps a subnet of any network.
+fn is_taken(cx: &Context, prefix: &IpNet) -> bool {
+    let registry = cx.registry.lock();
+    let mut subnets = registry.networks.values().flat_map(|network| &network.subnets);
+    subnets.any(|subnet| subnet.prefix.contains(prefix) || prefix.contains(&subnet.prefix))
+}
+
+/// Returns ranges that make the host-access address one of the last in `subnet`. Docker's own IPAM driver cannot be
+/// told about that address, and starts at the beginning.
+fn highest_first(subnet: IpNet) -> Vec<AddressRange> {
+    let Ok(top) = IpNet::new(subnet.broadcast(), subnet.max_prefix_len() - 2).map(|top| top.trunc()) else {
+        return Vec::new();
+    };
+    let below = match top.addr() {
+        IpAddr::V4(first) => IpAddr::V4(first.to_bits().wrapping_sub(1).into()),
+        IpAddr::V6(first) => IpAddr::V6(first.to_bits().wrapping_sub(1).into()),
+    };
+
+    // A subnet of four addresses or fewer is not divided.
+    let rest = AddressRange::span(subnet.addr(), below).filter(|rest| rest.is_in(&subnet));
+    rest.map_or_else(Vec::new, |rest| vec![top.into(), rest])
+}
+
+/// Fails if a network other than `joined` has one of the pools that the user specified, because address requests name
+/// only the pool.
+fn check_pools_unused(cx: &Context, definition: &Definition, joined: Option<&Network>) -> Result<(), Error> {
+    let registry = cx.registry.lock();
+    let mut given = definition.pools.iter().filter(|pool| !definition.chosen.contains(&pool.subnet));
+    let owned = given.find_map(|pool| {
+        let pool = PoolId::new(pool.subnet, pool.range);
+        let mut others = registry.networks.values().filter(|other| joined.is_none_or(|joined| joined.id != other.id));
+        let owner = others.find(|other| pending_pools::has_pool(other, &pool))?;
+        Some((pool, &owner.name))
+    });
+    let Some((pool, network)) = owned else { return Ok(()) };
+
+    let sharing = if definition.spec.driver == "overlay" {
+        "choose another subnet"
+    } else if definition.dhcp {
+        "omit --subnet, or create that network with an --ip-range"
+    } else {
+        "to share the subnet, give each network its own --ip-range"
+    };
+    let message = format!(
+        "subnet {pool} is already used by network {network}; hint: {sharing}; to use the existing network, add -o \
+         network={network}"
+    );
+    Err(Error::Conflict(ErrorCode::SubnetOverlap, message))
+}
+
+/// Binds to the network that caused `conflict`, if the runtime's network could turn out to have the same name.
+fn join_tentatively(cx: &Context, request: &Request<'_>, conflict: Error) -> Attempt {
+    let definition = &request.definition;
+    let known = runtime_names::bound_networks(cx);
+    let mut candidates: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
+    let given: Vec<IpNet> = definition.given_subnets().collect();
+    let has_subnet = |network: &Network| network.subnets.iter().any(|subnet| given.contains(&subnet.prefix));
+    candidates.retain(|network| {
+        // Names are unique within a runtime.
+        let is_name_taken = known.iter().any(|own| own.name.as_ref() == Some(&network.name));
+        let is_own = known.iter().any(|own| network.labels.get(&Runtime::Docker.network_label()) == Some(&own.id));
+        (given.is_empty() || has_subnet(network)) && !is_name_taken && !is_own
+    });
+
+    if let Some(twin) = candidates.iter().find(|network| definition.check_join(cx, network).is_ok()) {
+        return join(cx, request, twin, BindingState::Tentative);
+    }
+
+    let Some(rival) = candidates.iter().find(|network| has_subnet(network)) else { return Err(conflict) };
+    match definition.check_join(cx, rival) {
+        Err(Error::NetworkMismatch { network, difference }) => {
+            let message = format!(
+                "network {network} already uses this subnet, and has different settings: {difference}; hint: match the \
+                 existing settings to join it, add -o network={network} to use it as it is, or choose another subnet"
+            );
+            Err(Error::Conflict(conflict.code(), message))
+        }
+        Err(error) => Err(error),
+        Ok(_) => Err(conflict),
+    }
+}

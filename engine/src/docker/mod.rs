@@ -1,0 +1,34 @@
+//! Adapts Docker's multi-step plugin protocol to the engine. Start with [`handoff`].
+//!
+//! Other runtimes make a single call to [`crate::endpoints::attach`]. Docker requests pools before it creates a network
+//! and addresses before it creates an endpoint ([`pool`], or [`dhcp_ipam`] on DHCP networks). It then moves the
+//! interface into the container itself, which is called a *handoff*. [`handoff`] runs the attach pipeline and tracks
+//! the stages, and [`handoff_link`] creates the interface. [`session`] ends what Docker will never come back for.
+//!
+//! Each of Docker's networks is bound to a Trunkline network ([`binding`]). [`create_network`] creates or joins one,
+//! [`naming`] makes that choice final once the name is known, and [`remove_network`] undoes it. [`runtime_names`]
+//! records the names and labels that the protocol does not carry.
+//!
+//! [`runtimes`] and [`runtime_networks`] are this topic's part of the registry. The protocol itself is parsed in
+//! `frontends/docker`.
+
+mod accept_ra;
+pub(crate) mod binding;
+pub(crate) mod create_network;
+mod definition;
+pub(crate) mod dhcp_ipam;
+pub(crate) mod handoff;
+pub(crate) mod handoff_link;
+mod hold;
+pub(crate) mod naming;
+pub(crate) mod pending_pools;
+pub(crate) mod pool;
+pub(crate) mod recreate_link;
+pub(crate) mod remove_network;
+pub(crate) mod runtime_names;
+pub(crate) mod runtime_networks;
+pub(crate) mod runtimes;
+pub(crate) mod session;
+pub(crate) mod static_ipam;
+pub(crate) mod swaps;
+pub(crate) mod withheld_ports;

@@ -1,0 +1,216 @@
+//! Applies the name of a Docker network, which decides which Trunkline network it uses.
+//!
+//! A provisional network takes the name if it is free, and otherwise gives way to the network that has it. The store
+//! admits one owner of a name, so hosts that create a network concurrently agree on one of their provisional networks.
+
+use ipnet::IpNet;
+use model::view::Finding;
+use model::{AddressRange, Container, ErrorCode, FindingCode, Name, Network, NetworkSpec, Runtime, Subject};
+
+use crate::Error;
+use crate::context::Context;
+use crate::context::events::EventKind;
+use crate::context::locks::Lock;
+use crate::docker::definition::Definition;
+use crate::docker::runtime_networks::{Binding, BindingState, DOCKER_NAME_LABEL, DOCKER_PROVISIONAL_LABEL};
+use crate::docker::{binding, create_network, remove_network, runtime_names, runtime_networks};
+use crate::managers::Manager;
+use crate::managers::set::Managers;
+use crate::networks::{define, local_parent};
+use crate::registry::{Registry, reference};
+
+/// The result of resolving a Docker network's name.
+enum Outcome {
+    /// The Docker network stays on its current network, which keeps its name.
+    Keep,
+    Rename(Name),
+    /// The Docker network moves to this network, which matches the definition.
+    Join(Box<(Network, NetworkSpec)>),
+    /// The outcome depends on an operation that is in progress.
+    Wait,
+}
+
+/// Records the name of the runtime's network `id`, and renames or joins the Trunkline network accordingly. Ignores
+/// unknown networks. Fails with `NetworkMismatch` if the name and the definition belong to different networks.
+///
+/// Returns the network if it was renamed. It must then be reconciled, because interface aliases contain its name.
+pub(crate) fn name_network(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<Option<Network>, Error> {
+    let _runtime_guard = cx.locks.take([Lock::DockerNetwork(id.to_owned())]);
+    let Ok(before) = binding::bound_network(cx, id) else { return Ok(None) };
+
+    create_network::retry_while_busy(|| match try_name(cx, managers, id, name) {
+        Err(error) if error.conflicting_key().is_some() => Ok(None),
+        result => result.map(|is_done| is_done.then_some(())),
+    })?;
+
+    Ok(binding::bound_network(cx, id).ok().filter(|after| after.id == before.id && after.name != before.name))
+}
+
+/// Makes one attempt to apply `name`. Returns `false` if it must be repeated.
+fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<bool, Error> {
+    let Ok(network) = binding::bound_network(cx, id) else { return Ok(true) };
+    let outcome = decide(cx, id, &network, name);
+
+    if let Some(known) = binding::find_binding(cx, id) {
+        let is_confirmed = matches!(outcome, Ok(Outcome::Keep)) && known.state == BindingState::Tentative;
+        let state = if is_confirmed { BindingState::Confirmed } else { known.state };
+        let binding = Binding { name: Some(name.clone()), state, ..known.clone() };
+        if binding != known {
+            binding::write(cx, binding)?;
+        }
+        return Ok(!matches!(outcome?, Outcome::Wait));
+    }
+
+    match outcome {
+        Ok(Outcome::Keep) => rename(cx, managers, &network, name, None),
+        Ok(Outcome::Rename(to)) => rename(cx, managers, &network, name, Some(to)),
+        Ok(Outcome::Join(joined)) => {
+            let (target, spec) = *joined;
+            define::adopt_definition(cx, &target, &spec)?;
+            let placeholders = Definition::of_provisional(&network).placeholders(&target);
+            let binding =
+                Binding { name: Some(name.clone()), placeholders, ..Binding::new(Runtime::Docker, id, &target.id) };
+            let has_joined = binding::join_network(cx, &target, &binding)?;
+            if has_joined && let Err(error) = remove_network::release_created(cx, managers, &network) {
+                tracing::warn!(network = %network.name, %error, "failed to remove a provisional network; will retry");
+            }
+            Ok(has_joined)
+        }
+        Ok(Outcome::Wait) => Ok(false),
+        // Record the name, so that `check` can report the conflict.
+        Err(conflict) => {
+            rename(cx, managers, &network, name, None)?;
+            Err(conflict)
+        }
+    }
+}
+
+/// Decides what happens to `network`, which the runtime's network `id` uses so far.
+fn decide(cx: &Context, id: &str, network: &Network, name: &Name) -> Result<Outcome, Error> {
+    if let Some(binding) = binding::find_binding(cx, id) {
+        return match binding.state {
+            BindingState::Tentative if runtime_networks::is_provisional(network) => Ok(Outcome::Wait),
+            BindingState::Tentative if network.name != *name => Err(wrong_name(network, name)),
+            _ => Ok(Outcome::Keep),
+        };
+    }
+
+    let registry = cx.registry.lock();
+    if !runtime_names::can_rename(&registry, id, network) {
+        return Ok(Outcome::Keep);
+    }
+    if runtime_networks::is_provisional(network)
+        && let Some(owner) = registry.networks.named(name.as_str()).cloned()
+        && !is_other_lan(cx, &registry, network, &owner)
+    {
+        if !registry.networks.is_ready(&owner.id) || owner.in_delete {
+            return Ok(Outcome::Wait);
+        }
+        drop(registry);
+        let spec = Definition::of_provisional(network).check_join(cx, &owner)?;
+        return Ok(Outcome::Join(Box::new((owner, spec))));
+    }
+
+    if is_shared_overlay(cx, network) && runtime_networks::is_provisional(network) {
+        reference::reject_id_as_name("network", name)?;
+    }
+
+    let suffixed = [cx.this_host.name.as_str(), network.id.short()].map(|suffix| format!("{name}-{suffix}"));
+    let mut choices = std::iter::once(name.clone()).chain(suffixed.iter().filter_map(|text| Container::field(text)));
+    let free = choices.find(|choice| {
+        registry.networks.named(choice.as_str()).is_none() && reference::reject_id_as_name("network", choice).is_ok()
+    });
+    Ok(free.map_or(Outcome::Keep, Outcome::Rename))
+}
+
+/// Returns whether two macvlan or ipvlan networks describe different attachments to a LAN.
+///
+/// Hosts can be on different LANs, and it is the LAN that connects their containers. Such networks therefore coexist
+/// even if Docker has the same name for them.
+fn is_other_lan(cx: &Context, registry: &Registry, new: &Network, owner: &Network) -> bool {
+    if new.settings.driver.is_overlay() || owner.settings.driver.is_overlay() {
+        return false;
+    }
+    if !given_pools(new).eq(given_pools(owner)) {
+        return true;
+    }
+    if new.parent == owner.parent {
+        return false;
+    }
+
+    let has_other_subnet = !owner.subnets.is_empty()
+        && new.subnets.iter().any(|subnet| owner.subnets.iter().all(|other| other.prefix != subnet.prefix));
+    has_other_subnet
+        || new.settings.driver != owner.settings.driver
+        || !local_parent::can_move(cx, registry, owner, &new.requested_parent())
+}
+
+fn given_pools(network: &Network) -> impl Iterator<Item = (IpNet, &[AddressRange])> {
+    network.subnets.iter().filter(|subnet| !subnet.learned).map(|subnet| (subnet.prefix, subnet.ranges.as_slice()))
+}
+
+fn is_shared_overlay(cx: &Context, network: &Network) -> bool {
+    network.settings.driver.has_stored_peers() && !cx.records.is_standalone()
+}
+
+fn wrong_name(network: &Network, name: &Name) -> Error {
+    let other = &network.name;
+    let message = format!(
+        "Docker network {name} has the subnet or VNI of network {other}, but networks join only by name; hint: run \
+         `docker network rm {name}`, then create it with other settings, or with -o name={other} to join that network"
+    );
+    Error::Conflict(ErrorCode::NetworkMismatch, message)
+}
+
+/// Records the runtime's `name` for `network`, and renames the network if `to` is set.
+fn rename(cx: &Context, managers: &Managers, network: &Network, name: &Name, to: Option<Name>) -> Result<bool, Error> {
+    let renamed = binding::rewrite_network(cx, network, |record| {
+        record.labels.insert(DOCKER_NAME_LABEL.into(), name.to_string());
+        if let Some(to) = to {
+            record.name = to;
+            record.labels.remove(DOCKER_PROVISIONAL_LABEL);
+        }
+    })?;
+
+    if let Some(renamed) = &renamed {
+        // Policies refer to a network by either of its names.
+        managers.policy.update_network(cx, network, renamed)?;
+    }
+    if let Some(renamed) = renamed.filter(|renamed| renamed.name != network.name) {
+        let attributes = [("previous", network.name.to_string())];
+        cx.events.emit(EventKind::NETWORK_RENAME, renamed.id.as_str(), renamed.name.as_str(), &attributes);
+        managers.host_access.reconcile(cx);
+    }
+    Ok(true)
+}
+
+/// Returns the network on which to create endpoints for the runtime's network `id`. Fails if that could still change,
+/// because the containers would end up on the wrong network.
+pub(super) fn resolved_network(cx: &Context, id: &str) -> Result<Network, Error> {
+    let network = binding::bound_network(cx, id)?;
+    let is_pending = match binding::find_binding(cx, id) {
+        Some(binding) => binding.state == BindingState::Tentative,
+        None => runtime_networks::is_provisional(&network) && is_shared_overlay(cx, &network),
+    };
+    if !is_pending || cx.registry.lock().runtimes.handoffs.values().any(|handoff| handoff.network == id) {
+        return Ok(network);
+    }
+
+    cx.records.require_store(&network.name)?;
+    let message = "the network cannot join other hosts yet, because its name could not be read from Docker's socket; \
+                   hint: try again, check the docker_socket setting, or recreate the network with -o name=NAME";
+    Err(Error::Conflict(ErrorCode::Busy, message.into()))
+}
+
+/// Reports the Docker networks on which containers cannot start, because they conflict with another network.
+pub(crate) fn check_conflicts(cx: &Context) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for pending in runtime_names::bound_networks(cx).iter().filter(|network| network.needs_name) {
+        let Some(name) = &pending.name else { continue };
+        let Ok(network) = binding::bound_network(cx, &pending.id) else { continue };
+        if let Err(error) = decide(cx, &pending.id, &network, name) {
+            findings.push(Finding::new(FindingCode::NetworkDefinitionRejected, Subject::Network, name, error));
+        }
+    }
+    findings
+}

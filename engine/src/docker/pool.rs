@@ -1,0 +1,348 @@
+//! Handles Docker's IPAM requests for pools and addresses.
+//!
+//! A pool's ID consists of its subnet and range, so requests are idempotent and a pool can be recreated from its ID.
+//! Until a network takes it over, a pool is saved in the local store (`runtime-pool/<id>/`) with its gateway and
+//! auxiliary addresses.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use model::{Container, ErrorCode, Name, Network};
+
+use crate::Error;
+use crate::addresses::offer;
+use crate::addresses::offer::AddressRequest;
+use crate::addresses::state::pools;
+use crate::addresses::state::pools::{PendingPool, PoolId};
+use crate::context::{Context, system};
+use crate::docker::{pending_pools, runtime_names, runtime_networks};
+use crate::interfaces::host_ip;
+use crate::managers::set::Managers;
+use crate::registry::Registry;
+
+/// A container runtime's request for an address pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PoolRequest {
+    /// The existing network whose pool is requested, if any.
+    pub network: Option<String>,
+    /// Subnet in CIDR notation. If `None`, a free subnet is chosen, or the first one of `network` in the address
+    /// family.
+    pub subnet: Option<String>,
+    /// The part of the subnet to allocate from. Requires `subnet`.
+    pub range: Option<String>,
+    /// Whether to choose an IPv6 subnet when `subnet` is `None`.
+    pub ipv6: bool,
+}
+
+/// An address pool granted to a container runtime.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pool {
+    /// Pool ID, which consists of the subnet and range.
+    pub id: PoolId,
+    /// The gateway, if the pool belongs to an existing network that has one.
+    pub gateway: Option<IpNet>,
+    /// Where the subnet came from.
+    pub source: PoolSource,
+}
+
+/// The origin of a pool's subnet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PoolSource {
+    /// The user specified the subnet.
+    Given,
+    /// The subnet is a free one from the default pools.
+    Default,
+    /// The pool belongs to the network that the request names.
+    Network,
+}
+
+/// Reserves a pool for a future network, or returns the pool of an existing network.
+///
+/// A pool that a network already has is granted too, because the future network may be joining that one.
+pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, Error> {
+    let requested = match &request.subnet {
+        Some(subnet) => {
+            let text = request.range.as_ref().map_or_else(|| subnet.clone(), |range| format!("{subnet},{range}"));
+            Some(text.parse::<PoolId>()?)
+        }
+        None if request.range.is_some() => {
+            return Err(Error::Invalid(ErrorCode::InvalidSubnet, "--ip-range requires --subnet".into()));
+        }
+        None => None,
+    };
+
+    if let Some(name) = &request.network {
+        let network = cx.registry.lock().network(name)?.clone();
+        if !network.settings.dhcp || request.ipv6 {
+            return pool_of(&network, requested, request.ipv6);
+        }
+    }
+    add_pending_pool(cx, requested, request.ipv6)
+}
+
+/// Reserves the `requested` pool, or else a free default one, until a network takes it over.
+fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
+    let source = if requested.is_some() { PoolSource::Given } else { PoolSource::Default };
+    let requested = requested.map(|id| distinct_from_placeholders(cx, id));
+    let avoid = if requested.is_none() { unavailable_subnets(cx)? } else { Vec::new() };
+    let ula = pools::ula_prefix(system::entropy()?);
+
+    let mut registry = cx.registry.lock();
+    let id = match requested {
+        Some(id) => id,
+        None => {
+            let next = if ipv6 {
+                registry.addresses.allocator.next_default_v6(ula, &avoid)
+            } else {
+                // Avoid Docker's local default pools, because Docker allocates from them without consulting plugins.
+                registry.addresses.allocator.next_default_global_v4(&avoid)
+            };
+            PoolId::new(next.map_err(Error::ipam_in("failed to choose a default subnet"))?, None)
+        }
+    };
+    if registry.runtimes.pools.contains_key(&id.to_string()) {
+        return Ok(Pool { id, gateway: None, source });
+    }
+
+    let holder = id.holder()?;
+    let spec = id.spec();
+    registry.addresses.allocator.add_network(holder.clone(), &[spec]).map_err(Error::ipam_in(format!("pool {id}")))?;
+    let pool = PendingPool { id, taken: BTreeSet::new(), since: system::uptime(), is_default: requested.is_none() };
+    registry.runtimes.put_pool(pool.clone());
+    drop(registry);
+
+    if let Err(error) = pending_pools::save_pool(cx, &pool) {
+        let mut registry = cx.registry.lock();
+        registry.runtimes.pools.remove(&id.to_string());
+        let _ = registry.addresses.allocator.remove_network(&holder);
+        return Err(error);
+    }
+    Ok(Pool { id, gateway: None, source })
+}
+
+/// Numbers `id` if it already stands for another network, as the subnet of a DHCP network does.
+fn distinct_from_placeholders(cx: &Context, id: PoolId) -> PoolId {
+    let networks = runtime_names::bound_networks(cx);
+    (id.serial..=u16::MAX)
+        .map(|serial| PoolId { serial, ..id })
+        .find(|id| networks.iter().all(|network| !network.placeholders.contains(id) || network.pools.contains(id)))
+        .unwrap_or(id)
+}
+
+/// Returns the subnets that a default pool must avoid, in addition to those of networks and pending pools.
+fn unavailable_subnets(cx: &Context) -> Result<Vec<IpNet>, Error> {
+    let placeholders = runtime_names::bound_networks(cx).into_iter().flat_map(|network| network.placeholders);
+    Ok(host_ip::host_prefixes(cx)?.into_iter().chain(placeholders.map(|pool| pool.subnet)).collect())
+}
+
+/// Returns the next free default IPv4 subnet, without reserving it.
+pub(super) fn default_ipv4_subnet(cx: &Context) -> Result<IpNet, Error> {
+    let avoid = unavailable_subnets(cx)?;
+    let next = cx.registry.lock().addresses.allocator.next_default_global_v4(&avoid);
+    next.map_err(Error::ipam_in("failed to choose a default subnet"))
+}
+
+/// Releases a pending pool. Does nothing if the pool belongs to a network.
+pub(crate) fn release_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
+    let pending = cx.registry.lock().runtimes.pools.get(&id.to_string()).cloned();
+    let Some(pool) = pending else { return Ok(()) };
+    pending_pools::drop_pool(cx, &pool)
+}
+
+/// Reserves `address`, or any free address in the pool, for a gateway or an endpoint. Returns it with the subnet's
+/// prefix length.
+pub(crate) fn request_address(
+    cx: &Context,
+    managers: &Managers,
+    id: &PoolId,
+    address: Option<IpAddr>,
+    gateway: bool,
+) -> Result<IpNet, Error> {
+    let Some(network) = pending_pools::network_of_pool(cx, id) else {
+        return reserve_in_pending_pool(cx, id, address, gateway);
+    };
+    if !gateway {
+        return request_container_address(cx, managers, id, address, &[]);
+    }
+
+    let length = id.subnet.prefix_len();
+    let configured = network.subnets.iter().find(|s| s.prefix == id.subnet).and_then(|s| s.gateway);
+    let Some(address) = address else {
+        // Docker requires a gateway. If the network has none, return the subnet address, which is never assigned.
+        return cidr(configured.unwrap_or(id.subnet.addr()), length);
+    };
+    if runtime_networks::is_reserved(&network, address) {
+        return cidr(address, length);
+    }
+
+    let configured = configured.map_or_else(|| "none".into(), |gateway| gateway.to_string());
+    let message =
+        format!("the gateway of network {} is {configured}, not {address}; hint: omit --gateway", network.name);
+    Err(Error::Invalid(ErrorCode::NetworkMismatch, message))
+}
+
+/// Reserves `address`, or any free address in the pool, for one of the `candidates`. A container gets its previous
+/// address if that is free.
+pub(crate) fn request_container_address(
+    cx: &Context,
+    managers: &Managers,
+    id: &PoolId,
+    address: Option<IpAddr>,
+    candidates: &[Container],
+) -> Result<IpNet, Error> {
+    let Some(network) = pending_pools::network_of_pool(cx, id) else {
+        // Only an auxiliary address precedes its network. A pending pool expires, and would then repeat its addresses.
+        if address.is_none() {
+            let message = format!(
+                "no Trunkline network has the pool {id}, and Trunkline's IPAM driver serves no other network driver; \
+                 hint: recreate the network with the driver trunkline-macvlan, trunkline-ipvlan or trunkline-overlay"
+            );
+            return Err(Error::Invalid(ErrorCode::NetworkMismatch, message));
+        }
+        return reserve_in_pending_pool(cx, id, address, false);
+    };
+
+    // While it creates a network that may join this one, Docker requests the auxiliary addresses in the same way.
+    let is_pending = cx.registry.lock().runtimes.pools.contains_key(&id.to_string());
+    if is_pending
+        && let Some(address) = address
+        && runtime_networks::is_reserved(&network, address)
+    {
+        return cidr(address, id.subnet.prefix_len());
+    }
+
+    let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
+    offer::offer(cx, managers, &network.id, request, candidates)
+}
+
+/// Releases an address that [`request_address`] reserved.
+pub(crate) fn release_address(cx: &Context, managers: &Managers, id: &PoolId, address: IpAddr) -> Result<(), Error> {
+    if let Some(network) = pending_pools::network_of_pool(cx, id) {
+        return if runtime_networks::is_reserved(&network, address) {
+            Ok(())
+        } else {
+            offer::withdraw(cx, managers, &network, address)
+        };
+    }
+
+    let pool = {
+        let mut registry = cx.registry.lock();
+        let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else { return Ok(()) };
+        if !pool.taken.remove(&address) {
+            return Ok(());
+        }
+        let pool = pool.clone();
+        let _ = registry.addresses.allocator.release(&id.holder()?, address);
+        pool
+    };
+    pending_pools::save_pool(cx, &pool)
+}
+
+/// Reserves an address in a pool that does not belong to a network yet.
+fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, gateway: bool) -> Result<IpNet, Error> {
+    if !cx.registry.lock().runtimes.pools.contains_key(&id.to_string()) {
+        // Recreate the pool, which was garbage collected or lost with this host's state.
+        request_pool(cx, &PoolRequest { subnet: Some(id.to_string()), ..PoolRequest::default() })?;
+    }
+
+    let has_placeholder = id.subnet.addr().is_ipv6() && id.subnet.prefix_len() < 127;
+    if gateway && address.is_none() && has_placeholder && has_link_local_router(cx)? {
+        // Docker rejects a gateway outside the pool. Return the subnet address, which is never assigned, as a
+        // placeholder so that the network can choose the gateway.
+        return cidr(id.subnet.addr(), id.subnet.prefix_len());
+    }
+
+    let holder = id.holder()?;
+    let mut registry = cx.registry.lock();
+    // If no gateway address was specified, use the LAN's router.
+    let router = registry.addresses.excluded.routers().iter().find(|router| id.subnet.contains(*router)).copied();
+    let address = if gateway { address.or(router) } else { address };
+    if let Some(address) = address
+        && registry.runtimes.pools.get(&id.to_string()).is_some_and(|pool| pool.taken.contains(&address))
+    {
+        return cidr(address, id.subnet.prefix_len());
+    }
+
+    let claimed = match address {
+        Some(address) => pending_pools::claim_static(&mut registry, &holder, id, address),
+        None => claim_any(&mut registry, &holder, id, gateway),
+    };
+    let claimed = claimed.map_err(Error::ipam_in(format!("pool {id}")))?;
+    let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else {
+        return Err(Error::Conflict(
+            ErrorCode::Busy,
+            format!("pool {id} was released by a concurrent request; hint: try again"),
+        ));
+    };
+    pool.taken.insert(claimed.address);
+    let pool = pool.clone();
+    drop(registry);
+
+    pending_pools::save_pool(cx, &pool)?;
+    Ok(claimed.cidr())
+}
+
+/// Claims a free address in a pending pool. A `gateway` gets the subnet's first address if possible.
+fn claim_any(registry: &mut Registry, holder: &Name, id: &PoolId, gateway: bool) -> ipam::Result<ipam::Claim> {
+    // Dynamic allocation would skip the subnet's first address once a probe has found the router there.
+    if gateway
+        && id.range.is_none()
+        && let Some(first) = model::Subnet::bare(id.subnet).presumed_router()
+        && let Ok(claimed) = pending_pools::claim_static(registry, holder, id, first)
+    {
+        return Ok(claimed);
+    }
+    registry.addresses.allocator.claim_dynamic_in(holder, &id.subnet)
+}
+
+/// Returns whether the host has an IPv6 default route through a link-local address.
+fn has_link_local_router(cx: &Context) -> Result<bool, Error> {
+    let routes = cx.kernel.host_routes(None).map_err(Error::kernel("inspect", "the host's routes"))?;
+    let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
+    Ok(default.filter_map(|route| route.route.via).any(|via| via.is_ipv6() && plan::is_link_local(&via.into())))
+}
+
+/// Returns the requested pool of an existing network, or its first pool in the address family.
+fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
+    let found = network.subnets.iter().find(|subnet| match requested {
+        Some(id) => subnet.prefix == id.subnet && id.range.is_none_or(|range| subnet.ranges.contains(&range)),
+        None => subnet.is_ipv6() == ipv6,
+    });
+    let Some(subnet) = found else {
+        let configured: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
+        let missing = match requested {
+            Some(id) => format!("no pool {id}"),
+            None => format!("no {} subnet", if ipv6 { "IPv6" } else { "IPv4" }),
+        };
+        return Err(Error::Invalid(
+            ErrorCode::NetworkMismatch,
+            format!("network {} has {missing} (available: {})", network.name, configured.join(", ")),
+        ));
+    };
+
+    let gateway = subnet.gateway.map(|g| cidr(g, subnet.prefix.prefix_len())).transpose()?;
+    // Any of a subnet's pools gives access to all of its ranges.
+    let pools = || PoolId::all_of(network, subnet);
+    let id = pools().find(|id| Some(*id) == requested).or_else(|| pools().next());
+    Ok(Pool { id: id.unwrap_or(PoolId::new(subnet.prefix, None)), gateway, source: PoolSource::Network })
+}
+
+fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {
+    IpNet::new(address, length).map_err(|error| Error::Invalid(ErrorCode::InvalidSubnet, error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::addresses::state::pools::PoolId;
+
+    #[test]
+    fn pool_id_round_trips_and_rejects_invalid_input() {
+        for text in ["10.1.0.0/24", "10.1.0.0/24,10.1.0.128/25", "fd00:1::/64#2", "fd00:1::/64,fd00:1::80/121"] {
+            assert_eq!(text.parse::<PoolId>().unwrap().to_string(), text);
+        }
+        for text in ["", "10.1.0.1/24", "10.1.0.0", "10.1.0.0/24,", "10.1.0.0/24,x"] {
+            assert!(text.parse::<PoolId>().is_err(), "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Handles the removal of Docker's networks.
+//!
+//! A network that Docker created lives as long as any host's runtime has it, or any container is attached. When the
+//! Docker network that it was created for is removed first, the label `docker.auto_remove` replaces `docker.network`,
+//! and the last user removes it. Other networks never have these labels, so Docker never removes them.
+
+use model::{EndpointId, ErrorCode, Network, Runtime};
+
+use crate::context::Context;
+use crate::context::locks::Lock;
+use crate::docker::runtime_networks::{AUTO_REMOVE_LABEL, Binding, BindingState};
+use crate::docker::{binding, runtime_networks};
+use crate::endpoints::{detach, podman};
+use crate::managers::set::Managers;
+use crate::networks::remove;
+use crate::{Error, schema};
+
+/// Removes the mapping of a runtime's network, and the Trunkline network if Docker created it and it is now unused.
+/// Ignores unknown networks.
+pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Result<(), Error> {
+    let _network_guard = cx.locks.take([Lock::DockerNetwork(id.to_owned())]);
+
+    // A runtime only removes empty networks, so any remaining endpoints are stale.
+    let stale: Vec<EndpointId> = {
+        let registry = cx.registry.lock();
+        registry.runtimes.handoffs.values().filter(|h| h.network == id).map(|h| h.endpoint.clone()).collect()
+    };
+    for endpoint in stale {
+        detach::lock_and_detach(cx, managers, &endpoint)?;
+    }
+
+    if let Some(binding) = binding::find_binding(cx, id) {
+        binding::delete_binding(cx, &binding)?;
+        let network = cx.registry.lock().networks.get(&binding.network).cloned();
+        if let Some(network) = &network {
+            collect_network(cx, managers, network);
+        }
+    }
+
+    let Some(network) = runtime_networks::created_for(&cx.registry.lock(), id).cloned() else { return Ok(()) };
+    if let Err(error) = release_created(cx, managers, &network) {
+        // Docker ignores the error and does not ask again.
+        let removed = Binding { state: BindingState::Removed, ..Binding::new(Runtime::Docker, id, &network.id) };
+        binding::write(cx, removed)?;
+        return Err(error);
+    }
+    Ok(())
+}
+
+/// Removes `network`, whose creator no longer needs it, or leaves that to its last user.
+pub(super) fn release_created(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {
+    if remove_if_unused(cx, managers, network)? {
+        return Ok(());
+    }
+
+    let released = binding::rewrite_network(cx, network, |record| {
+        record.labels.retain(|key, _| !runtime_networks::is_docker_label(key));
+        record.labels.insert(AUTO_REMOVE_LABEL.into(), "true".into());
+    })?;
+
+    // The last user may have left before it could see the label.
+    if let Some(network) = &released {
+        collect_network(cx, managers, network);
+    }
+    Ok(())
+}
+
+/// Removes `network` if it has outlived its creator and is unused. Leaves a failure to the next audit.
+fn collect_network(cx: &Context, managers: &Managers, network: &Network) {
+    let collected = binding::read_record(cx, network).and_then(|found| match found {
+        Some((stored, _)) if stored.labels.contains_key(AUTO_REMOVE_LABEL) => remove_if_unused(cx, managers, network),
+        _ => Ok(false),
+    });
+    if let Err(error) = collected {
+        tracing::info!(network = %network.name, %error, "failed to check whether the network is unused; will retry");
+    }
+}
+
+/// Removes `network` unless a runtime on any host or an endpoint uses it. Returns whether it is gone.
+fn remove_if_unused(cx: &Context, managers: &Managers, network: &Network) -> Result<bool, Error> {
+    let _guard = cx.locks.take([Lock::Definition(network.name.to_string())]);
+    remove::await_endpoints(cx, network);
+    let is_bound = cx.registry.lock().runtimes.bindings.values().any(|binding| binding.network == network.id);
+    if is_bound || podman::networks()?.contains_key(network.name.as_str()) {
+        return Ok(false);
+    }
+
+    // The removal checks these too, but it makes attaches on other hosts fail while it does.
+    if cx.records.remote_hold(network)?.is_some() || has_remote_endpoints(cx, network)? {
+        return Ok(false);
+    }
+
+    match remove::remove(cx, managers, network.id.as_str(), false) {
+        Ok(_) | Err(Error::NotFound { .. }) => Ok(true),
+        // After a conflict, another host is removing or changing the network.
+        Err(error) if error.code() == ErrorCode::NetworkInUse || error.conflicting_key().is_some() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn has_remote_endpoints(cx: &Context, network: &Network) -> Result<bool, Error> {
+    if cx.records.outage().is_some() {
+        return Ok(false);
+    }
+
+    let listed = cx.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id));
+    let (entries, _) = listed.map_err(cx.records.failed("list the containers of network", &network.name))?;
+    let mut endpoints = entries.iter().filter_map(|entry| schema::validate::endpoint(&entry.key, &entry.value).ok());
+    Ok(endpoints.any(|endpoint| endpoint.host != cx.this_host.id))
+}
+
+/// Completes what a failure or a crash interrupted: the removal of a Docker network, or of a provisional network
+/// whose Docker network has joined another one.
+pub(crate) fn finish_removals(cx: &Context, managers: &Managers) {
+    if cx.records.outage().is_some() {
+        return;
+    }
+
+    let bindings: Vec<Binding> = cx.registry.lock().runtimes.bindings.values().cloned().collect();
+    for Binding { id, state, .. } in bindings {
+        let finished = if state == BindingState::Removed {
+            unbind_network(cx, managers, &id)
+        } else {
+            release_superseded(cx, managers, &id)
+        };
+        if let Err(error) = finished {
+            tracing::warn!(network = id, %error, "failed to release a Docker network; will retry");
+        }
+    }
+}
+
+/// Releases the provisional network of Docker's network `id`, if that has joined another one.
+fn release_superseded(cx: &Context, managers: &Managers, id: &str) -> Result<(), Error> {
+    let provisional = || runtime_networks::created_for(&cx.registry.lock(), id).cloned();
+    if provisional().is_none() {
+        return Ok(());
+    }
+
+    let _guard = cx.locks.take([Lock::DockerNetwork(id.to_owned())]);
+    if let Some(network) = provisional()
+        && binding::find_binding(cx, id).is_some()
+    {
+        release_created(cx, managers, &network)?;
+    }
+    Ok(())
+}
+
+/// Removes the networks whose last user left without removing them: a Podman network, an endpoint or a removed host.
+pub(crate) fn collect_networks(cx: &Context, managers: &Managers) {
+    let released: Vec<Network> = {
+        let registry = cx.registry.lock();
+        registry
+            .ready_networks()
+            .filter(|network| network.labels.contains_key(AUTO_REMOVE_LABEL))
+            .filter(|network| !registry.runtimes.bindings.values().any(|binding| binding.network == network.id))
+            .cloned()
+            .collect()
+    };
+    for network in &released {
+        collect_network(cx, managers, network);
+    }
+}

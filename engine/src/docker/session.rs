@@ -1,0 +1,79 @@
+//! Ends the offers and unfinished endpoints that Docker will never come back for.
+//!
+//! A Docker process activates each plugin once, before its first call to it. Whatever is unfinished for that plugin at
+//! that moment belongs to a process that has died. Running containers are left alone, because of `live-restore`.
+
+use std::time::Duration;
+
+use ledger::Input;
+use model::view::Finding;
+use model::{DriverKind, EndpointId, FindingCode, Stage, Subject};
+
+use crate::Error;
+use crate::context::{Context, system};
+use crate::docker::handoff_link;
+use crate::endpoints::{detach, persist};
+use crate::managers::set::Managers;
+
+/// Handles the activation of the network driver `driver`, or of the IPAM driver if that is `None`.
+pub(crate) fn start(cx: &Context, managers: &Managers, driver: Option<DriverKind>) {
+    if driver.is_none() {
+        cx.registry.lock().runtimes.awaited_releases.clear();
+        withdraw_offers(cx, Duration::ZERO, false);
+        managers.dhcp.end_advances(cx, |_, _| true);
+    }
+
+    let ids: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
+    for id in ids {
+        let Some((network, endpoint, handoff)) = persist::find_handoff(cx, &id) else { continue };
+        let is_affected = driver.map_or(handoff.is_from_ipam, |driver| driver == network.settings.driver.kind());
+        if is_affected
+            && handoff.stage != Stage::Live
+            && let Err(error) = remove_unless_running(cx, managers, &id)
+        {
+            tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove an abandoned endpoint");
+        }
+    }
+}
+
+fn remove_unless_running(cx: &Context, managers: &Managers, id: &EndpointId) -> Result<(), Error> {
+    let _guard = cx.locks.endpoint(id);
+    // Docker may have moved the link into the sandbox since the last check.
+    if let Some((network, endpoint, handoff)) = persist::find_handoff(cx, id)
+        && handoff.stage == Stage::Staged
+    {
+        handoff_link::reconcile_staged(cx, managers, &network, &endpoint, &handoff)?;
+    }
+
+    let Some((_, _, handoff)) = persist::find_handoff(cx, id) else { return Ok(()) };
+    if handoff.stage == Stage::Live || handoff_link::may_be_in_unreadable_sandbox(cx, &handoff) {
+        return Ok(());
+    }
+    detach::detach(cx, managers, id)
+}
+
+/// Ends the offers that have had no endpoint for `age`. With `dry_run`, only reports them.
+pub(crate) fn withdraw_offers(cx: &Context, age: Duration, dry_run: bool) -> Vec<Finding> {
+    let mut registry = cx.registry.lock();
+    let unused: Vec<String> = registry
+        .ledger()
+        .slots()
+        .filter(|slot| slot.offer.is_some() && slot.user.is_none())
+        .filter(|slot| system::uptime().saturating_sub(slot.since) >= age)
+        .map(|slot| slot.place.key.clone())
+        .collect();
+
+    let mut findings = Vec::new();
+    for key in unused {
+        findings.push(Finding::new(
+            FindingCode::UnusedResource,
+            Subject::Claim,
+            &key,
+            "IP address was reserved but never used",
+        ));
+        if !dry_run {
+            registry.update_ledger(Input::Withdraw(key));
+        }
+    }
+    findings
+}

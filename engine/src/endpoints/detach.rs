@@ -1,0 +1,86 @@
+//! Detaches endpoints. See [`crate::endpoints::teardown`] for the order in which resources are removed.
+
+use kernel::Netns;
+use model::request::Target;
+use model::view::EndpointView;
+use model::{Endpoint, EndpointId, Stage};
+
+use crate::Error;
+use crate::context::Context;
+use crate::context::events::EventKind;
+use crate::endpoints::permission::Caller;
+use crate::endpoints::{permission, persist, target, teardown};
+use crate::interfaces::namespaces;
+use crate::managers::set::Managers;
+use crate::reconcile::orphans;
+use crate::records::intent::Intent;
+use crate::registry::FailedTeardown;
+use crate::registry::phase::Phase;
+use crate::views::objects;
+
+/// Detaches each of `endpoints` whose namespace no longer exists.
+pub(crate) fn detach_stale(cx: &Context, managers: &Managers, endpoints: Vec<Endpoint>) -> Result<(), Error> {
+    orphans::refresh_unknown_links(cx);
+    for endpoint in endpoints {
+        let Netns::Sandbox(at) = namespaces::netns_of(&endpoint.attachment) else { continue };
+        // If the lookup fails, assume that the namespace still exists.
+        if matches!(cx.kernel.sandbox_exists(&at), Ok(false)) {
+            lock_and_detach(cx, managers, &endpoint.id)?;
+        }
+    }
+    Ok(())
+}
+
+/// Detaches a namespace from a network.
+pub(crate) fn disconnect_for(
+    cx: &Context,
+    managers: &Managers,
+    caller: Caller,
+    network: &str,
+    target: &Target,
+) -> Result<EndpointView, Error> {
+    let id = target::find_endpoint(cx, network, target)?;
+    let _guard = cx.locks.endpoint(&id);
+    let attachment = cx.registry.lock().endpoints.get(&id).map(|endpoint| endpoint.attachment.clone());
+    if let Some(attachment) = &attachment {
+        permission::authorize_target(cx, caller, attachment)?;
+    }
+
+    let view = objects::endpoint_view(cx, managers, &id)?;
+    detach(cx, managers, &id)?;
+    Ok(view)
+}
+
+/// Takes an endpoint's lock and calls [`detach`].
+pub(crate) fn lock_and_detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Result<(), Error> {
+    let _guard = cx.locks.endpoint(id);
+    detach(cx, managers, id)
+}
+
+/// Removes an endpoint if it exists. The caller must hold the endpoint's lock.
+pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Result<(), Error> {
+    let mut registry = cx.registry.lock();
+    let Some((network, endpoint)) = registry.endpoint_with_network(id) else { return Ok(()) };
+    registry.endpoints.enter(id, Phase::Removing);
+    drop(registry);
+
+    if let Err(error) = cx.intents.write(&Intent::endpoint(&network, &endpoint)) {
+        let mut registry = cx.registry.lock();
+        registry.endpoints.enter(id, Phase::Ready);
+        // Docker has forgotten the endpoint, whatever the response.
+        if endpoint.is_docker() {
+            registry.failed_teardowns.insert(id.clone(), FailedTeardown { network, endpoint, has_run: true });
+        }
+        return Err(error);
+    }
+
+    // If the runtime called `Leave`, the disconnect event has already been emitted.
+    let has_left = persist::handoff_stage(cx, id) == Some(Stage::Returned);
+    teardown::run(cx, managers, &network, &endpoint, true)?;
+    managers.overlay.announce_endpoint(cx, &network, &endpoint, "leave");
+    if !has_left {
+        let attributes = [("network", network.name.to_string())];
+        cx.events.emit(EventKind::ENDPOINT_DISCONNECT, id.as_str(), &endpoint.display_name(), &attributes);
+    }
+    Ok(())
+}

@@ -1,0 +1,36 @@
+//! How this host sends and receives frames on the LAN of a parent interface.
+
+use kernel::LanInterface;
+use model::{Driver, HostId, LinkName, MacAddr, MacvlanMode, Network};
+
+use crate::addresses::state::excluded_addresses;
+use crate::context::Context;
+
+/// Returns the interface through which this host reaches a network's LAN, or `None` if the network has no LAN.
+pub(crate) fn lan_interface(cx: &Context, network: &Network) -> Option<LanInterface> {
+    let parent = excluded_addresses::lan(network)?.clone();
+    Some(lan_interface_on(cx, parent, network.settings.driver))
+}
+
+/// Returns the interface through which this host reaches the LAN of `parent`, for a network that uses `driver`.
+pub(crate) fn lan_interface_on(cx: &Context, parent: LinkName, driver: Driver) -> LanInterface {
+    let use_macvlan = matches!(driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);
+    LanInterface { mac: source_mac(&cx.this_host.id, &parent), parent, use_macvlan }
+}
+
+/// Returns whether `parent` exists, is up and has a carrier.
+pub(crate) fn is_connected(cx: &Context, parent: &LinkName) -> bool {
+    matches!(cx.kernel.host_link(parent), Ok(Some(link)) if link.up && link.carrier)
+}
+
+/// Derives the source MAC address for the frames that this host sends on `parent`.
+///
+/// The address is stable because some switch ports limit the number of MAC addresses. It differs per parent because two
+/// NICs may share a LAN, and macvlan treats a broadcast from one of its own addresses as an echo and does not deliver
+/// it to its other interfaces (drivers/net/macvlan.c, `macvlan_multicast_rx`).
+fn source_mac(host: &HostId, parent: &LinkName) -> MacAddr {
+    let digits = host.as_str().get(..12).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or_default();
+    let mixed = parent.as_str().bytes().fold(digits, |sum, byte| sum.wrapping_mul(257).wrapping_add(byte.into()));
+    let [_, _, entropy @ ..] = mixed.to_be_bytes();
+    MacAddr::from_entropy(entropy)
+}

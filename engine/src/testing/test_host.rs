@@ -1,0 +1,166 @@
+//! An engine on an in-memory kernel and store. Tests reproduce races by calling the steps of background threads in a
+//! fixed order.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kernel::fake::FakeKernel;
+use kernel::{Kernel, Netns, SandboxPath};
+use model::request::{ConnectRequest, EndpointSpec, Target};
+use model::{Endpoint, Network, NetworkSpec};
+use store::Store;
+use store::fake::FaultyStore;
+
+use crate::Error;
+use crate::api::Engine;
+use crate::config::EngineConfig;
+use crate::docker::create_network::RuntimeNetwork;
+use crate::docker::handoff::RuntimeEndpoint;
+use crate::endpoints::detach;
+use crate::interfaces::namespaces;
+use crate::managers::Manager;
+use crate::schema::CLAIMS;
+use crate::start::start_engine;
+
+/// Returns the keys of all address claims in `store`.
+pub(crate) fn claims(store: &dyn Store) -> Result<Vec<String>, Error> {
+    let (entries, _) = store.list(CLAIMS).map_err(Error::store("list", CLAIMS))?;
+    Ok(entries.into_iter().map(|e| e.key).collect())
+}
+
+pub(crate) struct TestHost {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) kernel: Arc<FakeKernel>,
+    pub(crate) store: Arc<FaultyStore>,
+    run_dir: tempfile::TempDir,
+    /// Whether the Docker plugin is enabled after the next restart.
+    pub(crate) serves_docker: bool,
+}
+
+impl TestHost {
+    pub(crate) fn new() -> Self {
+        let kernel = Arc::new(FakeKernel::new());
+        kernel.add_physical("eth0");
+        kernel.add_namespace(Path::new("/proc/thread-self/ns/net"));
+        let run_dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(FaultyStore::new(Arc::new(store::Redb::in_memory().unwrap())));
+        let engine = open(run_dir.path(), &kernel, &store, true);
+        Self { engine, kernel, store, run_dir, serves_docker: true }
+    }
+
+    /// Restarts the engine with the same kernel and store.
+    pub(crate) fn restart(&mut self) {
+        self.engine.stop();
+        self.store.reset();
+        self.engine = open(self.run_dir.path(), &self.kernel, &self.store, self.serves_docker);
+    }
+
+    /// Restarts the engine so that container runtimes have no time for their next call.
+    pub(crate) fn restart_without_grace(&mut self) {
+        self.engine.stop();
+        let config =
+            EngineConfig { runtime_grace_period: Duration::ZERO, ..config(self.run_dir.path(), self.serves_docker) };
+        self.engine = Engine::open(config, self.kernel.clone(), self.store.clone()).unwrap();
+    }
+
+    /// Restarts the engine with an empty store.
+    pub(crate) fn lose_store(&mut self) {
+        self.replace_store(store::Redb::in_memory().unwrap());
+    }
+
+    /// Returns a snapshot of the store's current contents.
+    pub(crate) fn copy_of_store(&self) -> store::Redb {
+        let mut records = Vec::new();
+        let copy = store::Redb::in_memory().unwrap();
+        store::transfer::export(self.store.as_ref(), "", |_| false, &mut records).unwrap();
+        store::transfer::import(&copy, store::transfer::ImportMode::Empty, records.as_slice()).unwrap();
+        copy
+    }
+
+    /// Restarts the engine with `store` in place of its current store.
+    pub(crate) fn replace_store(&mut self, store: store::Redb) {
+        self.engine.stop();
+        self.store = Arc::new(FaultyStore::new(Arc::new(store)));
+        self.engine = open(self.run_dir.path(), &self.kernel, &self.store, self.serves_docker);
+    }
+
+    pub(crate) fn network(&self, driver: &str, name: &str, options: &[(&str, &str)]) -> Network {
+        let spec = NetworkSpec {
+            name: name.into(),
+            driver: driver.into(),
+            subnets: vec!["10.9.0.0/24".into()],
+            options: options.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
+            ..NetworkSpec::default()
+        };
+        self.engine.create_network(&spec).unwrap();
+        self.engine.cx.registry.lock().network(name).unwrap().clone()
+    }
+
+    /// Attaches a new sandbox.
+    pub(crate) fn attach(&self, network: &Network, sandbox: &str) -> Endpoint {
+        let SandboxPath { path, .. } = self.kernel.add_namespace(&Path::new("/run/netns").join(sandbox));
+        let request = ConnectRequest { target: Target::Path(path), endpoint: EndpointSpec::default(), define: None };
+        let view = self.engine.connect(network.name.as_str(), &request).unwrap();
+        self.engine.cx.registry.lock().endpoints.get(&view.id).unwrap().clone()
+    }
+
+    /// Creates a Docker endpoint on `network` and returns its Docker ID.
+    pub(crate) fn attach_docker(&self, network: &Network) -> String {
+        let [id, endpoint] = ["d", "e"].map(|digit| digit.repeat(64));
+        let spec = NetworkSpec { driver: network.settings.driver.kind().to_string(), ..NetworkSpec::default() };
+        let request = RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
+        self.engine.bind_network(&request).unwrap();
+        self.engine.create_endpoint(&id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+        endpoint
+    }
+
+    pub(crate) fn detach(&self, endpoint: &Endpoint) {
+        detach::lock_and_detach(&self.engine.cx, &self.engine.managers, &endpoint.id).unwrap();
+    }
+
+    /// Returns the IP addresses configured on an endpoint's interface.
+    pub(crate) fn addresses(&self, endpoint: &Endpoint) -> Vec<String> {
+        let tag = plan::LinkTag::of(endpoint.id.as_str());
+        let observed = self.kernel.observe(&namespaces::netns_of(&endpoint.attachment), Some(&[tag])).unwrap();
+        observed.iter().flat_map(|link| &link.addresses).map(ToString::to_string).collect()
+    }
+
+    /// Returns the names of the interfaces that the engine created in the host namespace.
+    pub(crate) fn created_links(&self) -> Vec<String> {
+        let observed = self.kernel.observe(&Netns::Host, None).unwrap();
+        observed.into_iter().map(|link| link.info.name).filter(|name| name != "lo" && name != "eth0").collect()
+    }
+
+    /// Returns the number of network namespaces that the engine has mounted.
+    pub(crate) fn namespaces(&self) -> usize {
+        self.kernel.namespaces(&self.run_dir.path().join("netns")).unwrap().len()
+    }
+
+    /// Restarts the engine with an additional manager.
+    pub(crate) fn add_manager(&mut self, manager: Arc<dyn Manager>) {
+        self.engine.stop();
+        let config = config(self.run_dir.path(), self.serves_docker);
+        let (cx, managers) = start_engine(&config, self.kernel.clone(), self.store.clone(), vec![manager]).unwrap();
+        self.engine = Arc::new(Engine { cx, managers });
+    }
+}
+
+fn open(run_dir: &Path, kernel: &Arc<FakeKernel>, store: &Arc<FaultyStore>, serves_docker: bool) -> Arc<Engine> {
+    Engine::open(config(run_dir, serves_docker), kernel.clone(), store.clone()).unwrap()
+}
+
+fn config(run_dir: &Path, serves_docker: bool) -> EngineConfig {
+    let docker_relay_lock = (!serves_docker).then(|| run_dir.join("relay"));
+    let mut config = EngineConfig { docker_relay_lock, ..EngineConfig::new(run_dir) };
+    // Tests trigger audits explicitly.
+    config.audit_interval = Duration::from_secs(3600);
+    config.host.vtep = Some([192, 168, 56, 11].into());
+    config
+}
+
+impl Drop for TestHost {
+    fn drop(&mut self) {
+        self.engine.stop();
+    }
+}
