@@ -122,10 +122,11 @@ fn run_lifecycle(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
         sandbox.run("ip", line.split(' ')).unwrap();
     }
     assert_eq!(plugins.json("endpoint ls")[0]["link"], "eth0");
-    // Docker manages the interface's addresses, so the daemon must not revert changes to them.
+    // Docker manages the interface's addresses, so the daemon reports changes to them but does not revert them.
     sandbox.run("ip", ["address", "del", "10.1.0.7/24", "dev", "eth0"]).unwrap();
     sandbox.run("ip", ["address", "add", "10.1.0.99/24", "dev", "eth0"]).unwrap();
-    assert_eq!(plugins.json("check"), json!([]));
+    let check = plugins.daemon.cli(["check"]).unwrap();
+    assert!(check.stdout.contains("address 10.1.0.7/24 of eth0 is missing"), "{check}");
     plugins.daemon.restart().unwrap();
     let shown = sandbox.run("ip", ["address", "show", "eth0"]).unwrap().stdout;
     assert!(shown.contains("10.1.0.99/24"), "{shown}");
