@@ -75,10 +75,10 @@ impl Interface {
 pub(crate) enum Readiness {
     /// The isolated ones that have no filter. The others may have policies that were not read yet.
     #[default]
-    IsolatedPorts,
+    Isolated,
     /// All that have no filter. The others keep the policies that an earlier engine knew.
-    NewPorts,
-    AllPorts,
+    New,
+    All,
 }
 
 /// The program and its ports. Its lock is taken after the managers' locks, and before the registry lock.
@@ -230,7 +230,7 @@ impl PortFilters {
     pub(crate) fn has_lost_filter(&self, id: &PortId) -> Result<bool, Error> {
         let state = self.0.lock();
         let Some(interface) = state.ports.get(id).and_then(|port| port.interface.as_ref()) else { return Ok(false) };
-        let is_expected = state.program.is_some() && state.readiness >= Readiness::NewPorts;
+        let is_expected = state.program.is_some() && state.readiness >= Readiness::New;
         if !is_expected || state.is_attached(id, &interface.netns, interface.index)? {
             return Ok(false);
         }

@@ -174,7 +174,7 @@ impl State {
 
         let hooks = role.hooks(is_isolated);
         if let Some(program) = &self.program
-            && self.readiness == Readiness::AllPorts
+            && self.readiness == Readiness::All
         {
             let own = Attachment { program: program.id(), port: port.number };
             return Ok(hooks.iter().all(|hook| queues.port_filter(*hook) == Some(own)));
@@ -225,9 +225,9 @@ impl State {
         self.flush()?;
 
         let needed = match predecessor {
-            Some(_) => Readiness::AllPorts,
-            None if is_isolated => Readiness::IsolatedPorts,
-            None => Readiness::NewPorts,
+            Some(_) => Readiness::All,
+            None if is_isolated => Readiness::Isolated,
+            None => Readiness::New,
         };
         if self.readiness < needed {
             return Ok(());

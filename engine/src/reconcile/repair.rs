@@ -61,7 +61,7 @@ pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl
     for network in networks {
         reconcile_network(cx, managers, &network);
     }
-    cx.filters.take_over(if knows_policies { Readiness::AllPorts } else { Readiness::NewPorts });
+    cx.filters.take_over(if knows_policies { Readiness::All } else { Readiness::New });
 }
 
 /// Follows the renaming of parent interfaces that networks specify by an alternative name.
