@@ -22,6 +22,7 @@ export const PHRASES: Record<string, Record<string, string | null>> = {
   host: {
     register: "registered",
     unknown: "stopped responding",
+    stop: "shut down",
     failed: "is down",
     released: "had its addresses released",
     remove: "removed",
