@@ -77,9 +77,10 @@ fn token_unlocks_details_until_it_is_replaced() {
     let token = bearer(server.token());
 
     host.set_down("eth0").unwrap();
-    let problem = |flags: &[&str]| get("/api/topology", flags).json()["networks"][0]["findings"][0]["problem"].clone();
-    until!(problem(&["-H", &token]).as_str().is_some_and(|problem| problem.contains("eth0")));
-    until!(problem(&[]) == "run with sudo for details");
+    let on_map = |flags: &[&str]| get("/api/topology", flags).json()["hosts"][0].clone();
+    until!(on_map(&["-H", &token])["interfaces"][0]["findings"][0]["problem"].to_string().contains("eth0"));
+    // Without the token, the map has no interfaces, so the finding belongs to the host.
+    until!(on_map(&[])["findings"][0]["problem"] == "run with sudo for details");
     let full = get("/api/topology", &["-H", &token]).json();
     let public = get("/api/topology", &[]).json();
     assert_eq!(public["endpoints"][0]["addresses"], json!(["10.1.0.5/24"]));
