@@ -24,7 +24,7 @@ use crate::doctor::sender::{SHORT_WAIT, Sender, WAIT};
 const MAX_SERVERS: usize = 3;
 /// A name that forwarders pass on, and that a resolver denies without asking another (RFC 6761 section 6.4).
 const FOREIGN_NAME: &str = "trunkline.invalid.";
-/// The server that rootless Podman adds by itself, before those of the host.
+/// The server that rootless Podman adds before those of the host. It is not the user's choice, and not on the LAN.
 const PASTA_FORWARDER: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The time for a lookup. Trunkline's server tries the next upstream server after two and a half seconds.
 const LOOKUP_WAIT: Duration = Duration::from_secs(4);
@@ -46,7 +46,8 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
         return Outcome::NotApplicable;
     }
 
-    let resolver = container.resolver();
+    let mut resolver = container.resolver();
+    resolver.servers.retain(|server| *server != PASTA_FORWARDER);
     if let Some(server) = unroutable_choice(&container, &resolver) {
         let message = format!(
             "{} has no route to its DNS server {server}; hint: give its network a gateway, or choose another server",
@@ -59,12 +60,11 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 
 /// Returns a server that was chosen for the container, if it has a route to none of them although the host has one.
 fn unroutable_choice(container: &Container<'_>, resolver: &ResolverConfig) -> Option<IpAddr> {
-    let mut chosen: Vec<IpAddr> = if resolver.has_own_forwarders {
+    let chosen: Vec<IpAddr> = if resolver.has_own_forwarders {
         resolver.forwarders.iter().map(|(server, _)| *server).collect()
     } else {
         resolver.servers.clone()
     };
-    chosen.retain(|server| *server != PASTA_FORWARDER);
     let first = *chosen.first()?;
 
     let is_unroutable = chosen.iter().all(|server| container.sender().route(*server) == Some(Route::Missing));
