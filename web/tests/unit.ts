@@ -110,9 +110,7 @@ test("pool usage has the figures of `trunkline status`", () => {
 });
 
 test("every event of the daemon has a phrase", () => {
-  const kinds = [
-    ...readFileSync("../engine/src/context/events.rs", "utf8").matchAll(/Self::\w+\("(\w+)", "(\w+)"\)/g),
-  ];
+  const kinds = [...readFileSync("../engine/src/context/events.rs", "utf8").matchAll(/Self::\w+\("(\w+)", "(\w+)"\)/g)];
   assert(kinds.length > 0);
   for (const [, object, action] of kinds) assert(action! in (PHRASES[object!] ?? {}), `${object} ${action}`);
 });

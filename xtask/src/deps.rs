@@ -94,7 +94,7 @@ impl Layer {
 }
 
 /// The external crates that core crates may use: data types, derives, codecs and cryptography.
-const CORE_EXTERNAL: [&str; 18] = [
+const CORE_EXTERNAL: [&str; 17] = [
     "etherparse",
     "rmp",
     "strsim",
@@ -110,7 +110,6 @@ const CORE_EXTERNAL: [&str; 18] = [
     "aes-gcm",
     "hmac",
     "sha2",
-    "regex",
     "dhcproto",
     "hickory-proto",
 ];
@@ -126,7 +125,7 @@ const PLUGIN_EXTERNAL: [&str; 7] =
 const SHIM_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
 
 /// The test-only crates allowed outside core. Tests may also use any normal dependency of the workspace.
-const TEST_EXTERNAL: [&str; 5] = ["fastrand", "proptest", "pulldown-cmark", "shlex", "tempfile"];
+const TEST_EXTERNAL: [&str; 6] = ["fastrand", "proptest", "pulldown-cmark", "regex", "shlex", "tempfile"];
 
 /// The targets that may contain `unsafe`, for system calls or for libFuzzer's entry points.
 const UNSAFE: &[(&str, &[&str])] = &[
