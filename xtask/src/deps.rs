@@ -17,7 +17,7 @@ enum Layer {
     Core,
     /// Access to the kernel, the network and the stores.
     Platform,
-    /// Observation and probes for `trunkline explain`, which combine other platform crates.
+    /// Observation and probes for `trunkline explain` and `check`, which combine other platform crates.
     Probe,
     Engine,
     /// Membership, certificates and the managed etcd.
@@ -50,7 +50,7 @@ impl Layer {
     fn of(directory: &str) -> Option<Layer> {
         Some(match directory.split_once('/').unwrap_or((directory, "")) {
             ("core", _) => Core,
-            ("platform", "path-probe") => Probe,
+            ("platform", "probe") => Probe,
             ("platform", _) => Platform,
             ("engine", _) => Engine,
             ("cluster", _) => Cluster,
@@ -79,7 +79,7 @@ impl Layer {
             // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
             Binary => &[Core, Platform, Engine, Api, Frontend],
-            Bench => &[Core, Platform, Engine, Cluster, Api, Frontend, Plugin, Protocol, Shim, Testkit],
+            Bench => &[Core, Platform, Probe, Engine, Cluster, Api, Frontend, Plugin, Protocol, Shim, Testkit],
             Shim | Xtask => &[],
         };
         allowed.contains(&other)
@@ -129,7 +129,7 @@ const TEST_EXTERNAL: [&str; 6] = ["fastrand", "proptest", "pulldown-cmark", "reg
 
 /// The targets that may contain `unsafe`, for system calls or for libFuzzer's entry points.
 const UNSAFE: &[(&str, &[&str])] = &[
-    ("platform/path-probe", &["lib"]),
+    ("platform/probe", &["lib"]),
     ("platform/kernel", &["lib"]),
     ("dev/testkit", &["lib", "bin"]),
     ("frontends/cli", &["lib", "bin"]),

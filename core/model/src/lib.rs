@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod bandwidth;
+pub mod capture;
 pub mod cluster;
 mod code;
 mod container;
@@ -46,6 +47,7 @@ mod spec;
 mod subject;
 mod subnet;
 mod time;
+pub mod traffic;
 pub mod update;
 pub mod view;
 mod vlan;

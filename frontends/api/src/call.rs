@@ -65,7 +65,7 @@ pub fn viewer_token(rotate: bool) -> Call<crate::ViewerToken> {
 }
 
 /// Captures packets. Send it with [`crate::Client::lines`].
-pub fn capture(request: &capture::CaptureRequest) -> Call<capture::CaptureMessage> {
+pub fn capture(request: &model::capture::CaptureRequest) -> Call<model::capture::CaptureMessage> {
     post(path::CAPTURE, request)
 }
 
@@ -141,17 +141,17 @@ pub fn peers(network: &str) -> Call<Vec<PeerView>> {
 }
 
 /// Reads this host's traffic counters.
-pub fn stats() -> Call<traffic::Stats> {
+pub fn stats() -> Call<model::traffic::Stats> {
     call(Method::GET, path::STATS)
 }
 
 /// Reads the traffic counters of every host.
-pub fn cluster_stats() -> Call<traffic::Stats> {
+pub fn cluster_stats() -> Call<model::traffic::Stats> {
     call(Method::GET, format!("{}?all=true", path::STATS))
 }
 
 /// Reads the traffic counters of the hosts with these names or IDs.
-pub fn host_stats(references: &[String]) -> Call<traffic::Stats> {
+pub fn host_stats(references: &[String]) -> Call<model::traffic::Stats> {
     let encoded: Vec<String> = references.iter().map(|reference| path::fill("{reference}", reference)).collect();
     call(Method::GET, format!("{}?hosts={}", path::STATS, encoded.join(",")))
 }

@@ -89,11 +89,11 @@ pub const CHECK: &str = "/v1/check";
 pub const EXPLAIN: &str = "/v1/explain";
 /// POST works like [`CHECK`], but also tests the path to every other host.
 pub const CHECK_PEERS: &str = "/v1/check/peers";
-/// POST takes a [`capture::CaptureRequest`] and streams one JSON [`capture::CaptureMessage`] per line, for root only.
+/// POST takes a [`model::capture::CaptureRequest`] and streams one JSON [`model::capture::CaptureMessage`] per line, for root only.
 pub const CAPTURE: &str = "/v1/capture";
 /// GET returns the shared records as one JSON object per line, the format that `trunkline store import` reads.
 pub const EXPORT: &str = "/v1/store/export";
-/// GET returns this host's [`traffic::Stats`], those of every host with `?all=true`, or those of some hosts with
+/// GET returns this host's [`model::traffic::Stats`], those of every host with `?all=true`, or those of some hosts with
 /// `?hosts=REFERENCE,...`.
 pub const STATS: &str = "/v1/stats";
 /// GET returns Prometheus metrics in the text format, or in OpenMetrics if the `Accept` header asks for it.

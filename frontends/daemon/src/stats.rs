@@ -6,9 +6,9 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use model::ErrorCode;
+use model::traffic::{HostStats, Sample, Stats};
 use model::view::HostView;
 use serde::{Deserialize, Serialize};
-use traffic::{HostStats, Sample, Stats};
 
 use crate::app::App;
 use crate::remote::{self, Incoming, Query};

@@ -14,13 +14,13 @@ use dns_core::DockerDirectory;
 use model::EndpointId;
 use model::dns::{DnsListener, DnsUpdate};
 use model::mdns::MdnsStatus;
+use model::traffic::dns::Report;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags,
     SocketType, connect, recvmsg, send, socket_with,
 };
 use tokio::runtime::Handle;
-use traffic::dns::Report;
 
 use crate::fd_store::Descriptors;
 use crate::service::Service;

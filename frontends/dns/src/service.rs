@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use dns_core::{Client, DockerDirectory, Domain, Overrides, Query, Reply, Table};
 use model::dns::{DnsEndpoint, DnsListener};
+use model::traffic::dns::Report;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
-use traffic::dns::Report;
 
 use crate::config::Flags;
 use crate::exchange::Target;

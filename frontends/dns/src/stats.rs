@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dns_core::{Outcome, outcome};
+use model::traffic::dns::{Outcomes, Report};
 use parking_lot::Mutex;
-use traffic::dns::{Outcomes, Report};
 
 /// The counters since the server started.
 #[derive(Debug, Default)]

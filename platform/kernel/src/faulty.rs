@@ -280,7 +280,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         Ok(link)
     }
 
-    fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+    fn counters(
+        &self,
+        netns: &Netns,
+        links: &[crate::CountedLink],
+    ) -> Result<Vec<Option<model::traffic::Counters>>, Error> {
         self.alive()?;
         self.inner.counters(netns, links)
     }

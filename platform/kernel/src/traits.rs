@@ -292,7 +292,7 @@ pub trait Kernel: Send + Sync {
 
     /// Reads the traffic counters of `links`, in order, with `None` for a link that does not exist. Enters a sandbox
     /// only if it is not watched or the link's index has changed.
-    fn counters(&self, netns: &Netns, links: &[CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error>;
+    fn counters(&self, netns: &Netns, links: &[CountedLink]) -> Result<Vec<Option<model::traffic::Counters>>, Error>;
 
     /// Applies `ops` in order to the link with `tag`, and returns the link, or `None` if it was deleted.
     ///

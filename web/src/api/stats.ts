@@ -1,4 +1,4 @@
-/** The response of `GET /api/stats`. The Rust types in `core/traffic` document each field. */
+/** The response of `GET /api/stats`. The Rust types in `core/model/src/traffic` document each field. */
 
 export interface Stats {
   partial: boolean;

@@ -1,4 +1,4 @@
-//! The `firewall-trace` crate: each case blocks a probe, checks the report, and applies the suggested fix.
+//! `probe::firewall`: each case blocks a probe, checks the report, and applies the suggested fix.
 //!
 //! ```text
 //! client 10.0.1.2 ── br0 (port `left`) 10.0.1.1  router  10.0.2.1 `right` ── server 10.0.2.2
@@ -9,7 +9,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use ::firewall_trace::{Direction, Flow, Protocol, Report, Trace};
+use probe::firewall::{Direction, Flow, Protocol, Report, Trace};
 use rustix::net::{self, AddressFamily, SocketType, sockopt};
 use testkit::{Host, until};
 

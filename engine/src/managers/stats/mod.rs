@@ -6,9 +6,9 @@ mod sample;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::traffic::{Ledger, NetworkTraffic, Sample};
 use model::{Endpoint, HostId, Network, Timestamp};
 use parking_lot::Mutex;
-use traffic::{Ledger, NetworkTraffic, Sample};
 
 use crate::Error;
 use crate::context::{Context, system};

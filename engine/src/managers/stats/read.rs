@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use kernel::{CountedLink, Netns};
+use model::traffic::{Counters, Role};
 use model::{Endpoint, Network};
 use plan::LinkTag;
-use traffic::{Counters, Role};
 
 use crate::context::Context;
 use crate::interfaces::{links, namespaces};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kernel::{Netns, SandboxPath};
-use model::{Endpoint, EndpointId, LinkName, Network, NetworkId};
-use plan::{LinkInfo, ObservedKind};
-use traffic::{
+use model::traffic::{
     Counters, EndpointTraffic, InterfaceTraffic, Ledger, NetworkTraffic, Role, Sample, Totals, TunnelKind,
     TunnelTraffic,
 };
+use model::{Endpoint, EndpointId, LinkName, Network, NetworkId};
+use plan::{LinkInfo, ObservedKind};
 
 use crate::context::{Context, system};
 use crate::interfaces::namespaces;

@@ -8,7 +8,7 @@ use std::os::unix::fs::{OpenOptionsExt, fchown};
 use std::path::Path;
 use std::time::Duration;
 
-use capture::{CapturedInterface, CapturedPacket, MAX_SNAP_LENGTH};
+use model::capture::{CapturedInterface, CapturedPacket, MAX_SNAP_LENGTH};
 use pcap_file::DataLink;
 use pcap_file::pcapng::blocks::enhanced_packet::{EnhancedPacketBlock, EnhancedPacketOption};
 use pcap_file::pcapng::blocks::interface_description::{InterfaceDescriptionBlock, InterfaceDescriptionOption};

@@ -14,8 +14,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use api::{ClientError, call};
-use capture::{CaptureMessage, CaptureRequest, CapturedInterface, CapturedPacket, Ending, MAX_SNAP_LENGTH};
 use clap::builder::RangedU64ValueParser;
+use model::capture::{CaptureMessage, CaptureRequest, CapturedInterface, CapturedPacket, Ending, MAX_SNAP_LENGTH};
 use names::Names;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::{SIGINT, SIGTERM};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use capture::CapturedInterface;
+use model::capture::CapturedInterface;
 use model::lookup::Lookup;
 use model::view::EndpointView;
 

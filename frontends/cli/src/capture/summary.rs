@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use capture::{CapturedInterface, CapturedPacket, MAX_SNAP_LENGTH};
+use model::capture::{CapturedInterface, CapturedPacket, MAX_SNAP_LENGTH};
 use pcap_file::pcap::{PcapHeader, PcapPacket, PcapWriteError, PcapWriter};
 
 use super::{Output, tcpdump};

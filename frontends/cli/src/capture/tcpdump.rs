@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use capture::Instruction;
+use model::capture::Instruction;
 
 use super::names::Names;
 use crate::error::Error;

@@ -1,6 +1,6 @@
 //! Lays out the table of `trunkline stats` for the terminal's size.
 
-use traffic::{Counters, Flow, FlowRate, Rates};
+use model::traffic::{Counters, Flow, FlowRate, Rates};
 
 use super::rows::{Frame, Grouping, Row};
 use crate::style::{self, Line, Tone};

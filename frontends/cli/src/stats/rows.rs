@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::traffic::{Counters, HostStats, Rates, Sample, Stats};
 use model::{HostId, Timestamp};
 use serde::Serialize;
-use traffic::{Counters, HostStats, Rates, Sample, Stats};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Grouping {
@@ -242,8 +242,8 @@ fn sort(rows: &mut [Row], order: Order) {
 
 #[cfg(test)]
 mod tests {
+    use model::traffic::{EndpointTraffic, Flow, NetworkTraffic};
     use model::{EndpointId, NetworkId};
-    use traffic::{EndpointTraffic, Flow, NetworkTraffic};
 
     use super::*;
 

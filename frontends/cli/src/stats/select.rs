@@ -6,8 +6,8 @@ use api::Client;
 use api::call::{self, Call};
 use model::HostId;
 use model::lookup::Lookup;
+use model::traffic::Stats;
 use model::view::NetworkView;
-use traffic::Stats;
 
 use super::Args;
 use super::rows::{Grouping, Targets};

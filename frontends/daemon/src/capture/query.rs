@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use capture::{
+use model::capture::{
     CaptureMessage, CapturedInterface, CapturedPacket, Ending, Instruction, MAX_FILTER_LENGTH, MAX_SNAP_LENGTH,
 };
 use model::view::HostView;
@@ -42,7 +42,7 @@ impl CaptureQuery {
             format!("the snap length must be from 1 to {MAX_SNAP_LENGTH}")
         } else if self.filter.len() > MAX_FILTER_LENGTH {
             format!("the filter exceeds the kernel's limit of {MAX_FILTER_LENGTH} instructions")
-        } else if !capture::is_printable(&self.user) {
+        } else if !model::capture::is_printable(&self.user) {
             "the user name is too long or contains control characters".to_owned()
         } else {
             return Ok(());

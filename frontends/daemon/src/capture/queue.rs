@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use capture::{CaptureMessage, CapturedInterface, CapturedPacket};
+use model::capture::{CaptureMessage, CapturedInterface, CapturedPacket};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -5,8 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
-use capture::Ending;
 use engine::{Engine, EventSubscriber, RecvResult};
+use model::capture::Ending;
 use model::view::EndpointView;
 use model::{ErrorCode, NamespaceId, NetworkId};
 

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use capture::{CapturedInterface, CapturedPacket, Instruction};
 use cluster::CLUSTER_PORT;
 use kernel::sys::PacketSocket;
 use kernel::{Kernel, Namespace, Netns, SandboxPath};
 use model::EndpointId;
+use model::capture::{CapturedInterface, CapturedPacket, Instruction};
 use model::view::EndpointView;
 use plan::{LinkInfo, LinkTag};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

@@ -7,10 +7,10 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 
 use model::mdns::MdnsStatus;
+use model::traffic::dns::Report;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
-use traffic::dns::Report;
 
 /// The size of the receive buffer. A report needs less than 2 KiB, and the status of an endpoint's names less than 5.
 const MAX_MESSAGE_BYTES: usize = 8192;

@@ -8,8 +8,8 @@ use engine::Engine;
 use kernel::Namespace;
 use model::view::{Finding, HostView};
 use model::{FindingCode, Host, Subject};
+use probe::underlay::{Request, Responder, TestEnd, Tunnel};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
-use underlay_check::{Request, Responder, TestEnd, Tunnel};
 
 use crate::app::App;
 use crate::doctor::round::Round;

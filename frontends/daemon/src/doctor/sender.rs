@@ -9,7 +9,7 @@ use explain::query::{Action, Answer, DnsResponse, Outcome, ResolverConfig};
 use explain::{Family, Protocol, Request};
 use kernel::Namespace;
 use model::view::EndpointView;
-use path_probe::liveness::{self, DnsStatus};
+use probe::path::liveness::{self, DnsStatus};
 
 /// The time to wait for something that may never respond.
 pub(super) const SHORT_WAIT: Duration = Duration::from_millis(250);
@@ -52,7 +52,7 @@ impl<'a> Sender<'a> {
     }
 
     fn act(self, action: &Action) -> Option<Answer> {
-        path_probe::act(&self.open()?, action).ok()
+        probe::path::act(&self.open()?, action).ok()
     }
 
     pub(super) fn links(self) -> Vec<Link> {

@@ -8,7 +8,7 @@ use explain::observation::Space;
 use explain::query::{Answer, Query, ResolverConfig};
 use kernel::Namespace;
 use parking_lot::Mutex;
-use path_probe::Watch;
+use probe::path::Watch;
 use tokio::sync::Semaphore;
 
 use super::namespaces::Namespaces;
@@ -82,7 +82,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             let known = namespaces(&[]);
             for space in known.containers() {
                 let Ok(namespace) = known.open(&space) else { continue };
-                if path_probe::has_address(&namespace, *address).unwrap_or(false) {
+                if probe::path::has_address(&namespace, *address).unwrap_or(false) {
                     return Ok(Answer::Owner(Some(space)));
                 }
             }
@@ -91,7 +91,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
         Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector)?)),
         Query::In(space, action) => {
             let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
-            let mut answer = path_probe::act(&namespace, action)?;
+            let mut answer = probe::path::act(&namespace, action)?;
             if let Answer::Resolver(config) = &mut answer {
                 add_own_forwarders(app, &namespace, config);
             }

@@ -104,7 +104,7 @@ impl Observer for Cluster<'_> {
                 | Action::Simulate { .. }
                 | Action::Echo { .. }
                 | Action::Dns { .. },
-            ) => path_probe::MAX_WAIT,
+            ) => probe::path::MAX_WAIT,
             Query::Containers(_) => RUNTIME_TIME,
             Query::Watch { traced, .. } if !traced.is_empty() => TRACE_TIME,
             Query::Collect(_) => TRACE_TIME,

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use model::traffic::dns::{LATENCY_BUCKETS, Latency, Outcomes, Report};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use traffic::dns::{LATENCY_BUCKETS, Latency, Outcomes, Report};
 
 use super::scrape;
 use super::scrape::Scrape;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use engine::{FloatingIpHolders, Gauges, LeaseCounts, LimitDrops, PoolUsage, Traffic};
 use model::EndpointId;
-use traffic::{Counters, EndpointTraffic, Flow};
+use model::traffic::{Counters, EndpointTraffic, Flow};
 
 use super::scrape;
 use super::scrape::{Labels, Scrape};
@@ -172,8 +172,8 @@ fn add_leases(scrape: &mut Scrape, networks: &[LeaseCounts]) {
 
 #[cfg(test)]
 mod tests {
+    use model::traffic::{InterfaceTraffic, NetworkTraffic, Sample, TunnelKind, TunnelTraffic};
     use model::{HostId, NetworkId, Timestamp};
-    use traffic::{InterfaceTraffic, NetworkTraffic, Sample, TunnelKind, TunnelTraffic};
 
     use super::*;
     use crate::metrics::Format;

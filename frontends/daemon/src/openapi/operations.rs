@@ -63,7 +63,7 @@ fn daemon(api: &mut Builder) {
         .public()
         .query::<bool>("all", "Return the counters of every host.")
         .query::<String>("hosts", "Return the counters of these hosts: names or IDs, separated by commas.")
-        .response::<traffic::Stats>(200, "The counters.")
+        .response::<model::traffic::Stats>(200, "The counters.")
         .error(404, "A host does not exist.");
 
     api.operation("get", path::EVENTS, "streamEvents", "Stream events")
@@ -155,8 +155,8 @@ fn endpoints(api: &mut Builder) {
 
     api.operation("post", path::CAPTURE, "capturePackets", "Capture the packets of a container or network")
         .description("The stream ends with an `end` message, or with an `ErrorBody` line if the capture fails.")
-        .body::<capture::CaptureRequest>()
-        .response_as::<capture::CaptureMessage>(200, NDJSON, "One message per line.")
+        .body::<model::capture::CaptureRequest>()
+        .response_as::<model::capture::CaptureMessage>(200, NDJSON, "One message per line.")
         .error(403, "The caller is not root.")
         .error(404, "No network, container or host matches.");
 

@@ -17,7 +17,7 @@ const HANDLERS: &[Handler] = &[
     Handler::of::<crate::capture::CaptureQuery>(),
     Handler::of::<crate::policies::EnforceQuery>(),
     Handler::of::<crate::removal::AccessQuery>(),
-    Handler::of::<underlay_check::Request>(),
+    Handler::of::<probe::underlay::Request>(),
     Handler::of::<engine::HostRequest>(),
     Handler::of::<crate::stats::StatsQuery>(),
 ];

@@ -423,13 +423,17 @@ impl Kernel for FakeKernel {
         Ok(links.into_iter().map(|link| network.observed(link)).collect())
     }
 
-    fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+    fn counters(
+        &self,
+        netns: &Netns,
+        links: &[crate::CountedLink],
+    ) -> Result<Vec<Option<model::traffic::Counters>>, Error> {
         let mut state = self.state();
         let key = state.netns(netns)?;
         state.counts.reads += 1;
 
         // The fake carries no traffic.
-        Ok(links.iter().map(|link| state.has_link(key, link).then(traffic::Counters::default)).collect())
+        Ok(links.iter().map(|link| state.has_link(key, link).then(model::traffic::Counters::default)).collect())
     }
 
     fn observe_port(&self, netns: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {

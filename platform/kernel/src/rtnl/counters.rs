@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use libc::{IFLA_GROUP, IFLA_STATS64};
+use model::traffic::{Counters, Flow};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use parking_lot::Mutex;
-use traffic::{Counters, Flow};
 
 use super::links::RTM_NEWLINK;
 use super::socket::{NetlinkError, Socket};

@@ -336,7 +336,11 @@ impl Kernel for Rtnl {
         self.in_netns(netns, rules::list)
     }
 
-    fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+    fn counters(
+        &self,
+        netns: &Netns,
+        links: &[crate::CountedLink],
+    ) -> Result<Vec<Option<model::traffic::Counters>>, Error> {
         counters::read(self, netns, links)
     }
 

@@ -7,7 +7,7 @@ use engine::Outcome;
 use explain::Family;
 use model::mdns::SUFFIX;
 use model::{FindingCode, Installation};
-use path_probe::liveness;
+use probe::path::liveness;
 
 use super::Test;
 use crate::doctor::confirm::{Failure, Probe};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::{Demand, Outcome, Tunnels};
 use model::view::{Finding, HostView, StoreState};
 use model::{FindingCode, Problem, Subject};
-use underlay_check::{COMMON_MTUS, Fragmentation, Request, Session};
+use probe::underlay::{COMMON_MTUS, Fragmentation, Request, Session};
 
 use super::{Test, every};
 use crate::doctor::peer;

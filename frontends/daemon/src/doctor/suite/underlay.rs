@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::Outcome;
 use model::view::{Finding, HostState, HostView};
 use model::{FindingCode, Host, Problem, Subject};
-use underlay_check::{Error, Fragmentation, SMALL_PROBE_BYTES, Session, TestEnd};
+use probe::underlay::{Error, Fragmentation, SMALL_PROBE_BYTES, Session, TestEnd};
 
 use super::{Test, every};
 use crate::doctor::peer;

@@ -12,7 +12,7 @@ use explain::query::ResolverConfig;
 use explain::{Family, Request};
 use model::FindingCode;
 use model::view::KeptFor;
-use path_probe::liveness::DnsStatus;
+use probe::path::liveness::DnsStatus;
 
 use super::Test;
 use crate::doctor::confirm::{Failure, Probe};

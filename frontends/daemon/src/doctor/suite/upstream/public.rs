@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use engine::Outcome;
-use path_probe::liveness::DnsStatus;
+use probe::path::liveness::DnsStatus;
 
 use super::{LOOKUP_WAIT, Upstream};
 use crate::doctor::container::Container;

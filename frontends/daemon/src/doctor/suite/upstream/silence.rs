@@ -7,7 +7,7 @@ use explain::Family;
 use explain::observation::Route;
 use model::view::{EndpointView, Finding};
 use model::{FindingCode, Settings, Subject};
-use path_probe::liveness::DnsStatus;
+use probe::path::liveness::DnsStatus;
 
 use super::{TEST, Upstream};
 use crate::doctor::container::Container;

@@ -1,0 +1,79 @@
+//! Observes network namespaces and sends probes from them, for `trunkline explain`.
+//!
+//! A [`Watch`] records where a probe's packets appear, and [`act`] runs one lookup or probe. All that they create
+//! belongs to a socket, so nothing remains if the process dies.
+
+mod decode;
+mod filter;
+mod links;
+pub mod liveness;
+mod path_mtu;
+mod processes;
+mod procfs;
+mod resolver;
+mod sending;
+mod simulate;
+mod solicit;
+mod tables;
+mod tap;
+mod watch;
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use explain::query::{Action, Answer};
+use kernel::Namespace;
+pub use watch::Watch;
+
+/// The longest time that an action waits for a response.
+pub const MAX_WAIT: Duration = Duration::from_secs(4);
+const DNS_PORT: u16 = plan::dns::PORT;
+/// The most packet sizes or target addresses in one action.
+const MAX_ITEMS: usize = 16;
+/// The most flows in one sample.
+const MAX_FLOWS: usize = 40;
+
+/// Runs a lookup or a probe in a namespace. Waits and list lengths are capped, because they can come from another host.
+///
+/// # Errors
+/// Fails if the namespace cannot be entered or a socket cannot be opened. A probe that fails is not an error.
+pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
+    let wait = |milliseconds: &u32| Duration::from_millis((*milliseconds).into()).min(MAX_WAIT);
+    namespace.run(|| match action {
+        Action::Probe { flow, wait_ms } => sending::send(flow, wait(wait_ms)).map(Answer::Outcome),
+        Action::Sample(flows) => sending::sample(&flows[..flows.len().min(MAX_FLOWS)]).map(Answer::Outcomes),
+        Action::Simulate { flow, wait_ms } => simulate::receive(flow, wait(wait_ms)).map(Answer::Outcome),
+        Action::Echo { flow, sizes, wait_ms } => {
+            let (mtu, answered) = sending::echo(flow, capped(sizes), wait(wait_ms))?;
+            Ok(Answer::Echoes { mtu, answered })
+        }
+        Action::Route { flow, input } => tables::route(flow, *input).map(Answer::Route),
+        Action::Rule { flow, table } => tables::rule(flow, *table).map(Answer::Rule),
+        Action::Neighbors(address) => tables::neighbors(*address).map(Answer::Entries),
+        Action::Fdb(mac) => tables::fdb(*mac).map(Answer::Entries),
+        Action::Solicit { link, targets } => solicit::owners(*link, capped(targets)).map(Answer::Owners),
+        Action::SolicitFromSpareMac { link, targets } => {
+            solicit::owners_for_spare_mac(*link, capped(targets)).map(Answer::Owners)
+        }
+        Action::SolicitWithoutAddress { link, targets } => {
+            solicit::owners_without_address(*link, capped(targets)).map(Answer::Owners)
+        }
+        Action::IsPaused => Ok(Answer::Paused(processes::is_paused(namespace))),
+        Action::Proxies(host) => Ok(Answer::Variables(processes::proxy_variables(namespace, host))),
+        Action::Resolver(name) => Ok(Answer::Resolver(resolver::config(namespace, name))),
+        Action::Dns { server, name, family } => Ok(Answer::Dns(resolver::query(*server, name, *family))),
+    })
+}
+
+fn capped<T>(items: &[T]) -> &[T] {
+    &items[..items.len().min(MAX_ITEMS)]
+}
+
+/// Returns whether an interface in the namespace has `address`.
+///
+/// # Errors
+/// Fails if the namespace cannot be entered or read.
+pub fn has_address(namespace: &Namespace, address: IpAddr) -> io::Result<bool> {
+    namespace.run(|| Ok(kernel::inspect::addresses()?.iter().any(|(_, own)| own.addr() == address)))
+}
