@@ -146,10 +146,6 @@ impl<K: Kernel> FaultyKernel<K> {
 }
 
 impl<K: Kernel> Kernel for FaultyKernel<K> {
-    fn boot_id(&self) -> &str {
-        self.inner.boot_id()
-    }
-
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
         self.alive()?;
         self.inner.namespace(path)

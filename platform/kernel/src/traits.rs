@@ -205,9 +205,6 @@ pub struct WireguardLink {
 ///
 /// Methods block and may be called concurrently.
 pub trait Kernel: Send + Sync {
-    /// Returns the boot ID (`/proc/sys/kernel/random/boot_id`).
-    fn boot_id(&self) -> &str;
-
     /// Returns the ID of the namespace at `path`. Fails if the file is not a network namespace.
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error>;
 

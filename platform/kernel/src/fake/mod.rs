@@ -67,7 +67,6 @@ struct State {
     neighbors: neighbors::Neighbors,
     machines: lan::Machines,
     refused: Vec<String>,
-    in_use: BTreeSet<MacAddr>,
     publisher: Publisher,
     announced: Vec<Announcement>,
     counts: Counts,
@@ -244,10 +243,6 @@ impl State {
 }
 
 impl Kernel for FakeKernel {
-    fn boot_id(&self) -> &str {
-        BOOT
-    }
-
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
         let inode = self.state().paths.get(path).copied();
         inode
@@ -511,7 +506,7 @@ impl Kernel for FakeKernel {
 
         let Some(network) = state.networks.get(&key) else { return Ok(BTreeMap::new()) };
         let macs = network.peers.values().filter(|entry| matches!(entry, PeerEntry::Fdb { .. })).map(PeerEntry::mac);
-        Ok(macs.map(|mac| (mac, if state.in_use.contains(&mac) { Duration::ZERO } else { Duration::MAX })).collect())
+        Ok(macs.map(|mac| (mac, Duration::MAX)).collect())
     }
 
     fn program(&self, overlay: &SandboxPath, ops: &[PeerOp]) -> Result<(), Error> {

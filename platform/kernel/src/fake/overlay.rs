@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, NamespaceId};
+use model::{LinkName, NamespaceId};
 use plan::{Link, LinkKind, LinkNameSpec, ObservedKind, ObservedPort, PeerEntry, PeerKey, PeerOp, Port, VethPeer};
 
 use super::network::{self, FakeLink, Network};
@@ -40,16 +40,6 @@ impl FakeKernel {
         let device = state.networks.get(&overlay.inode).and_then(|network| network.named(link.as_str()));
         if device.is_some() && state.watched_overlays.contains(&overlay.inode) {
             state.publish(&KernelEvent::Miss { namespace: overlay.clone(), link: link.clone(), target });
-        }
-    }
-
-    /// Sets whether [`crate::Kernel::idle_peers`] reports `mac` as active. Addresses are idle by default.
-    pub fn set_in_use(&self, mac: MacAddr, in_use: bool) {
-        let mut state = self.state();
-        if in_use {
-            state.in_use.insert(mac);
-        } else {
-            state.in_use.remove(&mac);
         }
     }
 

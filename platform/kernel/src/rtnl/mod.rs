@@ -223,10 +223,6 @@ impl Rtnl {
 }
 
 impl Kernel for Rtnl {
-    fn boot_id(&self) -> &str {
-        &self.context.boot
-    }
-
     fn namespace(&self, path: &Path) -> Result<NamespaceId, Error> {
         namespace::identify(path, &self.context.boot)
     }
