@@ -1,11 +1,12 @@
 //! The drivers and their modes.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Resolution, option};
+use crate::{Error, option};
 
 /// Defines the enum for an option of type [`crate::option::Values::Choice`]. The first variant is the default.
 macro_rules! mode {
@@ -152,6 +153,20 @@ impl fmt::Display for DriverKind {
             Self::Overlay => "overlay",
         })
     }
+}
+
+/// How an overlay locates endpoints on other hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Resolution {
+    /// Looks up the VTEP in the store and answers ARP requests locally.
+    #[default]
+    Store,
+    /// Sends all traffic to this VTEP (`-o remote`). Does not need a shared store.
+    Remote(IpAddr),
+    /// Floods to this multicast group until the VTEP is learned (`-o group`). Does not need a shared store.
+    Group(IpAddr),
 }
 
 /// A network driver and its settings.

@@ -32,7 +32,6 @@ pub mod mdns;
 mod name;
 mod network;
 pub mod option;
-mod overlay;
 mod owner;
 mod parent;
 mod port;
@@ -56,7 +55,9 @@ mod vni;
 pub use bandwidth::{Bandwidth, Limit};
 pub use code::{ErrorCode, FindingCode, Severity, join_hint, split_hint};
 pub use container::Container;
-pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode};
+pub use driver::{
+    Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode, Resolution,
+};
 pub use endpoint::{
     Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,
 };
@@ -74,7 +75,6 @@ pub use link::LinkName;
 pub use mac::MacAddr;
 pub use name::{Name, NameKind};
 pub use network::{Advertise, BroadcastQueue, Network, Settings};
-pub use overlay::Resolution;
 pub use owner::{Owner, Runtime};
 pub use parent::{Parent, ProvisionedKind, ProvisionedLink, VlanStep};
 pub use port::{PortMap, PortProtocol, PublishedPorts};

@@ -2,13 +2,11 @@
 
 mod check;
 mod endpoint;
-mod health;
 mod network;
 mod status;
 
-pub use check::{CheckReport, Collected, Finding, NetworkCheck, Pruned};
+pub use check::{CheckReport, Collected, Finding, Health, NetworkCheck, Pruned};
 pub use endpoint::{EgressView, EndpointPolicy, EndpointView, NameView, SandboxView};
-pub use health::Health;
 pub use network::{
     DryRun, KeptAddress, KeptFor, MulticastMode, NetworkCreated, NetworkView, ParentView, PeerView, SubnetUse,
 };

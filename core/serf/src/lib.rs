@@ -36,7 +36,6 @@
 
 mod clock;
 mod config;
-mod conflict;
 mod error;
 mod event;
 mod event_buffer;

@@ -1,5 +1,6 @@
 //! Serf's member list. Combines memberlist notifications with intents to distinguish leaves from failures.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ use crate::swim::{Notification, Topic};
 
 /// Maximum number of buffered intents for unknown members.
 const MAX_INTENTS: usize = 4096;
+
+/// Minimum interval between [`Event::NameTaken`] events.
+const CONFLICT_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The latest intent received for a member that is not yet in the member list.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +40,17 @@ impl Serf {
                     self.tcp_ping(now, sequence, to, &name, deadline);
                 }
             }
+        }
+    }
+
+    /// Emits a rate-limited event when another member claims the local name.
+    ///
+    /// Serf holds a vote and shuts down the loser. This implementation only reports the conflict, because forged votes
+    /// would let an attacker shut down any host.
+    fn report_name_conflict(&mut self, now: Duration, address: SocketAddr) {
+        if self.last_conflict_report.is_none_or(|reported| now.saturating_sub(reported) >= CONFLICT_REPORT_INTERVAL) {
+            self.last_conflict_report = Some(now);
+            self.events.push_back(Event::NameTaken { address });
         }
     }
 

@@ -1,9 +1,9 @@
 //! The [`Store`] trait that all backends implement.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::{Commit, Entry, Error, Health, LeaseId, Pending, Txn, Watch};
+use crate::{Commit, Entry, Error, LeaseId, Pending, Txn, Watch};
 
 /// A key-value store with a blocking API that can be shared between threads.
 pub trait Store: fmt::Debug + Send + Sync {
@@ -87,4 +87,19 @@ pub struct Capabilities {
     pub several_prefixes: bool,
     /// The minimum lease TTL, such as 10 s for Consul sessions.
     pub min_ttl: Duration,
+}
+
+/// The last known state of a backend, returned by [`Store::health`](crate::Store::health).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Health {
+    /// Whether the last health check succeeded. Remote stores are probed every second.
+    pub reachable: bool,
+    /// The time at which `reachable` last changed.
+    pub since: Instant,
+    /// The connected server, all servers if none is reachable, or the path of the store file.
+    pub endpoint: String,
+    /// The reason the store is unreachable. `None` if it is reachable or the first attempt has not finished.
+    pub error: Option<String>,
+    /// The store's revision as of the latest response, or `None` if the backend does not track it.
+    pub revision: Option<u64>,
 }

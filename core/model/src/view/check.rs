@@ -1,4 +1,4 @@
-//! Results of checks and cleanups.
+//! Results of checks and cleanups, and the health of objects.
 
 use serde::{Deserialize, Serialize};
 
@@ -74,4 +74,23 @@ pub struct Pruned {
     pub removed: Vec<String>,
     /// One message for each network that was kept because a container runtime still uses it.
     pub kept: Vec<String>,
+}
+
+/// Whether an object is working as configured.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum Health {
+    /// Working as configured.
+    Ready,
+    /// Not fully working. Recovers automatically once the cause is resolved.
+    Degraded {
+        /// The stable code of the problem.
+        #[serde(default)]
+        code: FindingCode,
+        /// A human-readable description of the problem.
+        reason: String,
+        /// Advice for fixing the problem.
+        hint: Option<String>,
+    },
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::health::Health;
+use super::check::Health;
 use crate::{
     Container, EndpointId, EndpointRoute, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
     PublishedPorts, Resolver, SandboxId, SandboxStatus, Timestamp,

@@ -7,9 +7,8 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::check::Finding;
+use super::check::{Finding, Health};
 use super::endpoint::EndpointView;
-use super::health::Health;
 use crate::{DriverKind, HostId, MacAddr, NetworkId, Settings, Subnet, Timestamp, Vni};
 
 /// How a host chooses the other hosts that get a copy of a multicast packet.

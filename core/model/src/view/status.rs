@@ -6,8 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::check::Finding;
-use super::health::Health;
+use super::check::{Finding, Health};
 use crate::{HostId, Timestamp};
 
 /// Version information for the daemon.
