@@ -78,7 +78,7 @@ fn record_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Er
     }
     found.extend(scan::invalid_record_findings(cx)?);
     found.extend(claim_audit::check_orphans(cx)?);
-    found.extend(dns::check::check_names(cx));
+    found.extend(dns::findings::check_names(cx));
     Ok(found)
 }
 

@@ -16,7 +16,7 @@ use crate::endpoints::{guards, persist};
 use crate::interfaces::{lan, links, namespaces};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, acquire, client, routes, subnet};
-use crate::managers::dns::link;
+use crate::managers::dns::server_link;
 use crate::{Error, Kind, schema};
 
 impl DhcpManager {
@@ -110,7 +110,7 @@ impl DhcpManager {
             return Ok(());
         }
 
-        link::refresh_dns_link(cx, network);
+        server_link::refresh_dns_link(cx, network);
         let attributes = [
             ("network", network.name.to_string()),
             ("addresses", addresses(&to)),

@@ -8,7 +8,7 @@ use model::{Endpoint, Network};
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
-use crate::managers::dns::{DnsManager, link};
+use crate::managers::dns::{DnsManager, server_link};
 use crate::nftables::Owner;
 
 impl Manager for DnsManager {
@@ -30,7 +30,7 @@ impl Manager for DnsManager {
     }
 
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        link::update_dns_entries(cx, network, endpoint);
+        server_link::update_dns_entries(cx, network, endpoint);
         Ok(())
     }
 
@@ -48,7 +48,7 @@ impl Manager for DnsManager {
         }
         self.mdns.lock().remove(&endpoint.id);
 
-        link::update_dns_entries(cx, network, endpoint);
+        server_link::update_dns_entries(cx, network, endpoint);
         self.sync_redirect(cx, &endpoint.id);
         self.upstreams.lock().remove(&endpoint.id);
         Ok(())
@@ -73,11 +73,11 @@ impl Manager for DnsManager {
                 self.mdns.lock().remove(&endpoint.id);
             }
         }
-        link::update_dns_link(cx, previous, network)
+        server_link::update_dns_link(cx, previous, network)
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        link::reconcile_dns_link(cx, network)
+        server_link::reconcile_dns_link(cx, network)
     }
 
     fn reconcile(&self, cx: &Context) {
@@ -86,7 +86,7 @@ impl Manager for DnsManager {
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
         if !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
-            link::refresh_dns_link(cx, network);
+            server_link::refresh_dns_link(cx, network);
         }
         Ok(())
     }

@@ -1,16 +1,16 @@
 //! Connects the DNS server to networks, streams endpoint records to it, and decides each container's DNS settings.
 
-pub(crate) mod check;
 mod directory;
 mod down_hosts;
+pub(crate) mod findings;
 mod hooks;
-pub(crate) mod link;
 mod mdns;
 pub(crate) mod names;
 mod presence;
 mod records;
 mod redirect;
 mod resolver;
+pub(crate) mod server_link;
 pub(crate) mod subscriber;
 
 use std::collections::{BTreeMap, BTreeSet};

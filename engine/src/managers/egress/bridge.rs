@@ -11,7 +11,7 @@ use plan::{ObservedLink, Route};
 use crate::Error;
 use crate::context::Context;
 use crate::context::locks::{Lock, LockGuard};
-use crate::managers::egress::{EgressManager, published_ports, update};
+use crate::managers::egress::{EgressManager, endpoint_rules, published_ports};
 use crate::nftables::Owner;
 use crate::port_filter::Segment;
 use crate::registry::Registry;
@@ -60,7 +60,7 @@ impl EgressManager {
         let prefixes = self.prefixes();
         // An endpoint that is newer than `users` adds its own entries. If its attach failed before the next update,
         // nothing would remove entries that were added here.
-        update::update_rules(cx, &mut self.firewall.lock(), prefixes, force, |users| {
+        endpoint_rules::update_rules(cx, &mut self.firewall.lock(), prefixes, force, |users| {
             self.repair_bridge(cx, |id| users.contains(id))
         })
     }
@@ -100,7 +100,11 @@ impl EgressManager {
         cx.nftables.set(&Owner::Host, &Netns::Host, table.unneeded()).map_err(&failed)?;
 
         if existed {
-            update::delete_stale_flows(cx, &EgressRules { prefixes, ..EgressRules::default() }, &BTreeSet::new());
+            endpoint_rules::delete_stale_flows(
+                cx,
+                &EgressRules { prefixes, ..EgressRules::default() },
+                &BTreeSet::new(),
+            );
         }
         Ok(())
     }

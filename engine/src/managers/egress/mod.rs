@@ -2,14 +2,14 @@
 
 mod bridge;
 mod bridge_pool;
-mod firewall;
+mod endpoint_link;
+mod endpoint_rules;
 mod hooks;
+mod host_changes;
 mod installed_rules;
-mod link;
 pub(crate) mod published_ports;
 pub(crate) mod rules;
 pub(crate) mod subnets;
-mod update;
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! VXLAN overlays: their namespaces, the endpoints' bridge ports, and the FDB and neighbor entries of remote peers.
 
-mod check;
 mod direct_reports;
+mod drift;
 pub(crate) mod endpoint_links;
 mod filters;
 mod flood_list;

@@ -13,7 +13,7 @@ use store::EventKind;
 use crate::Error;
 use crate::context::Context;
 use crate::diagnosis::findings;
-use crate::managers::overlay_access::{OverlayAccessManager, link, participation};
+use crate::managers::overlay_access::{OverlayAccessManager, host_link, participation};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::schema::host_addresses;
@@ -148,7 +148,7 @@ impl Manager for OverlayAccessManager {
         }
 
         // The overlay's own check reports a missing namespace.
-        let drifts = link::link_drift(cx, network, &overlay).unwrap_or_default();
+        let drifts = host_link::link_drift(cx, network, &overlay).unwrap_or_default();
         let Some((_, drift)) = drifts.first() else { return Ok(Vec::new()) };
         Ok(vec![findings::host_access_drift(network, &drift.ops)])
     }
@@ -184,6 +184,6 @@ impl OverlayAccessManager {
 
     fn has_drift(&self, cx: &Context, network: &Network) -> bool {
         let Some(overlay) = self.overlay.segment_of(network) else { return false };
-        link::link_drift(cx, network, &overlay).is_ok_and(|drifts| !drifts.is_empty())
+        host_link::link_drift(cx, network, &overlay).is_ok_and(|drifts| !drifts.is_empty())
     }
 }

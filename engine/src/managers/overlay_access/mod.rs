@@ -6,7 +6,7 @@
 
 mod firewall;
 mod hooks;
-mod link;
+mod host_link;
 pub(crate) mod participation;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,6 @@
 //! While a host has endpoints on encrypted overlays, it has one tunnel for all of them ([`plan::wireguard`]). It
 //! publishes its public key in the store, and adds as peers the hosts that have endpoints on the same overlays.
 
-mod check;
 mod default;
 pub(crate) mod encrypted_underlay;
 pub(crate) mod handle;
@@ -16,6 +15,7 @@ pub(crate) mod record;
 mod rotation;
 mod silence;
 mod tunnel;
+mod tunnel_check;
 
 use std::time::Instant;
 

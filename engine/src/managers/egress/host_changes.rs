@@ -7,7 +7,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::diagnosis::findings::AUTO_REPAIR_HINT;
 use crate::interfaces::host_ip;
-use crate::managers::egress::{EgressManager, bridge, update};
+use crate::managers::egress::{EgressManager, bridge, endpoint_rules};
 
 impl EgressManager {
     /// Returns a message for each address that the host needs to reach but the egress subnet shadows.
@@ -38,9 +38,9 @@ impl EgressManager {
         let _guard = bridge::lock_egress_bridge(cx);
         let firewall = &mut *self.firewall.lock();
         let Some(rules) = &firewall.rules else { return };
-        match update::install(cx, rules, &mut firewall.host) {
+        match endpoint_rules::install(cx, rules, &mut firewall.host) {
             // Flows that started in the meantime bypass the published ports.
-            Ok(true) => update::delete_stale_flows(cx, rules, &firewall.active),
+            Ok(true) => endpoint_rules::delete_stale_flows(cx, rules, &firewall.active),
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "failed to update egress rules"),
         }
