@@ -257,6 +257,30 @@ mod tests {
         }
     }
 
+    #[test]
+    fn isolated_port_without_flow_tables_is_closed() {
+        let host = TestHost::new();
+        host.kernel.set_unsupported("flow tables");
+        let network = host.network("overlay", "n", &[]);
+        let endpoint = host.attach(&network, "a");
+        host.engine.stop();
+        let cx = &host.engine.cx;
+
+        let isolation = Some(plan::port_filter::Isolation { ruleset: 77, ingress: 78, egress: 79 });
+        let ports = [PortId::Endpoint, PortId::Egress].map(|port| (port(endpoint.id.clone()), isolation));
+        assert!(cx.filters.enforce(Default::default(), ports.into(), Vec::new()).is_err());
+
+        // The program drops the traffic of a port that has policies but no tables.
+        let policies = [77_u32, 78, 79].map(u32::to_ne_bytes).concat();
+        assert_eq!(host.kernel.port_filter_entries().values().filter(|value| value.ends_with(&policies)).count(), 2);
+        let manager = PortFilterManager::new(Arc::clone(&host.engine.managers.overlay));
+        for port in manager.port_plans(cx, &network, &endpoint) {
+            let index = host.kernel.observe_port(&port.netns, &port.link).unwrap().unwrap().info.index;
+            let observed = host.kernel.observe_shaper(&port.netns, &plan::port_filter::scope(vec![index])).unwrap();
+            assert!(observed.links[&index].port_filter(Hook::Transmit).is_some());
+        }
+    }
+
     /// Returns whether each veth in `netns` has checksum offload.
     fn offloads(host: &TestHost, netns: &Netns) -> Vec<bool> {
         let mut links = host.kernel.observe(netns, None).unwrap();

@@ -78,15 +78,14 @@ impl State {
         owned.chain(maps::station(interface.role, segment, interface.index)).collect()
     }
 
-    /// Updates a port's own entry. It has no policies until it can track flows, which [`Self::converge`] ensures.
+    /// Updates a port's own entry. An isolated port drops its traffic until [`Self::converge`] gives it flow tables.
     fn describe(&mut self, port: &Port) {
         let Some(interface) = &port.interface else {
             self.entries.remove(&maps::port_key(port.number));
             return;
         };
         let (segment, uplink) = self.surroundings(interface);
-        let isolation = if port.has_flow_tables { port.isolation } else { None };
-        self.entries.put(maps::port(port.number, interface.role, segment, uplink, isolation));
+        self.entries.put(maps::port(port.number, interface.role, segment, uplink, port.isolation));
     }
 
     pub(super) fn forget_interface(&mut self, id: &PortId) {
@@ -216,10 +215,12 @@ impl State {
         let predecessor = queues.port_filters.into_iter().flatten().find(|filter| filter.program != program.id());
 
         let is_isolated = port.isolation.is_some();
+        // The port gets its filters even if this fails, because it would otherwise stay open.
+        let mut tracked = Ok(());
         if is_isolated && !port.has_flow_tables {
-            program.track(port.number, predecessor, port.was_open || predecessor.is_some())?;
-            port.has_flow_tables = true;
-            self.describe(&port);
+            port.was_open |= predecessor.is_some();
+            tracked = program.track(port.number, predecessor, port.was_open);
+            port.has_flow_tables = tracked.is_ok();
             self.save(id, port.clone());
         }
         self.flush()?;
@@ -230,7 +231,7 @@ impl State {
             None => Readiness::New,
         };
         if self.readiness < needed {
-            return Ok(());
+            return tracked;
         }
 
         let filter = Attachment { program: program.id(), port: port.number };
@@ -246,8 +247,8 @@ impl State {
             program.untrack(port.number)?;
             port.has_flow_tables = false;
         }
-        port.is_stale = false;
+        port.is_stale = tracked.is_err();
         self.save(id, port);
-        Ok(())
+        tracked
     }
 }

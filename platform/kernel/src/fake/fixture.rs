@@ -134,7 +134,7 @@ impl FakeKernel {
         }
     }
 
-    /// Marks a link kind, `nftables`, `bpf`, `wireguard-go` or `packet rewriting` as unsupported.
+    /// Marks a link kind, `nftables`, `bpf`, `flow tables`, `wireguard-go` or `packet rewriting` as unsupported.
     pub fn set_unsupported(&self, kind: &str) {
         self.state().missing.insert(kind.to_owned());
     }

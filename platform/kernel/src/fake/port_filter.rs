@@ -15,6 +15,7 @@ pub(super) type Maps = Arc<Mutex<BTreeMap<Key, Vec<u8>>>>;
 struct FakeFilter {
     id: u32,
     maps: Maps,
+    can_track: bool,
 }
 
 impl State {
@@ -23,7 +24,8 @@ impl State {
             return Err(Error::NoPortFilter { reason: "Operation not permitted".into() });
         }
 
-        let filter = FakeFilter { id: self.port_filters.len() as u32, maps: Maps::default() };
+        let can_track = !self.missing.contains("flow tables");
+        let filter = FakeFilter { id: self.port_filters.len() as u32, maps: Maps::default(), can_track };
         self.port_filters.push(Arc::clone(&filter.maps));
         Ok(Box::new(filter))
     }
@@ -52,7 +54,7 @@ impl PortFilter for FakeFilter {
     }
 
     fn track(&self, _port: u16, _predecessor: Option<Attachment>, _has_connections: bool) -> Result<(), Error> {
-        Ok(())
+        if self.can_track { Ok(()) } else { Err(Error::refused("create flow tables", libc::ENOMEM)) }
     }
 
     fn untrack(&self, _port: u16) -> Result<(), Error> {
