@@ -58,6 +58,10 @@ pub(crate) fn remove_endpoint(
         }
     }
 
+    if !is_deleted {
+        obsolete::mark_network(cx, &network.id);
+    }
+
     let mut registry = cx.registry.lock();
     registry.remove_endpoint(&endpoint.id);
     if !is_deleted {

@@ -146,7 +146,11 @@ pub(super) fn audit(cx: &Context, managers: &Managers, round: Option<usize>) {
     let mut collected = collect_local(cx, managers, false, false);
     if cx.records.take_due_sweep() {
         remove_network::collect_networks(cx, managers);
-        collected = claim_audit::collect_orphans(cx, false).and(collected);
+        let swept = claim_audit::collect_orphans(cx, false);
+        if swept.is_err() {
+            cx.registry.lock().sweeps.request();
+        }
+        collected = swept.and(collected);
     }
     if let Err(error) = collected {
         tracing::warn!(%error, "periodic cleanup failed; will retry");

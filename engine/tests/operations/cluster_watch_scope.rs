@@ -4,7 +4,7 @@ use model::NetworkSpec;
 use model::request::EndpointSpec;
 use testkit::until;
 
-use crate::fixture::cluster::Cluster;
+use crate::fixture::cluster::{Cluster, Condition};
 use crate::fixture::spec;
 
 #[test]
@@ -51,4 +51,24 @@ fn address_counts_do_not_depend_on_the_watch() {
     a.attach_as("n", "gateway", gateway).unwrap();
     a.attach("n", "client").unwrap();
     assert_eq!(b.engine().network("n").unwrap().subnets, a.engine().network("n").unwrap().subnets);
+}
+
+#[test]
+fn record_of_an_attach_that_timed_out_is_deleted_after_a_restart() {
+    let cluster = Cluster::new(2);
+    cluster.overlay("n", &["10.9.0.0/24"], &[]);
+    cluster.await_network("n");
+    let host = &cluster.hosts[1];
+
+    // The store commits the record, but the host sees only an outage, and has no other reason to watch the network.
+    host.connection.lose_next_response(true);
+    host.attach("n", "n1").unwrap_err();
+    assert_eq!(cluster.records().len(), 1);
+
+    host.stop();
+    host.connection.set(Condition::Healthy);
+    host.start();
+    until("the record is deleted", || cluster.records().is_empty());
+    cluster.assert_claims();
+    assert_eq!(host.findings(), [""; 0]);
 }

@@ -1,9 +1,15 @@
 //! Deletes the shared records of this host's endpoints that no longer exist.
 //!
-//! An outage needs no queue for that: every listing of the store shows which records are left over.
+//! An outage needs no queue for that: every listing of a network shows which records are left over. A host lists only
+//! the networks that it needs, though, so an empty file in the runtime directory names each network that a restarted
+//! daemon must look at. After a reboot, a [sweep](crate::cluster::sync::sweep) finds the records.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
 
 use ledger::Holder;
-use model::Endpoint;
+use model::{Endpoint, NetworkId};
 use store::Txn;
 
 use crate::addresses::hint_record::Departure;
@@ -12,6 +18,25 @@ use crate::context::{Context, system};
 use crate::registry::Registry;
 use crate::schema::{access, validate};
 use crate::{Error, schema};
+
+fn directory(cx: &Context) -> PathBuf {
+    cx.config.run_dir.join("obsolete")
+}
+
+/// Notes that `network` has a record that could not be deleted. A failure is only logged, because `gc` finds it too.
+pub(crate) fn mark_network(cx: &Context, network: &NetworkId) {
+    let directory = directory(cx);
+    let written = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(network.as_str()), ""));
+    if let Err(error) = written {
+        tracing::warn!(%network, %error, "failed to note that a record must be deleted");
+    }
+}
+
+/// Returns the networks on which an earlier daemon may have left obsolete records.
+pub(crate) fn marked_networks(cx: &Context) -> BTreeSet<NetworkId> {
+    let Ok(files) = fs::read_dir(directory(cx)) else { return BTreeSet::new() };
+    files.flatten().filter_map(|file| file.file_name().to_str()?.parse().ok()).collect()
+}
 
 /// Deletes all obsolete records, which frees their names. Does nothing during an outage.
 pub(crate) fn delete_all(cx: &Context) -> Result<(), Error> {
@@ -25,7 +50,15 @@ pub(crate) fn delete_all(cx: &Context) -> Result<(), Error> {
             break;
         }
         delete(cx, &endpoint)?;
-        cx.registry.lock().obsolete.remove(&endpoint.id);
+
+        let mut registry = cx.registry.lock();
+        registry.obsolete.remove(&endpoint.id);
+        let was_last = registry.obsolete.values().all(|other| other.network != endpoint.network);
+        drop(registry);
+        if was_last {
+            // The file is missing if a listing found the record. One that remains only widens the next first listing.
+            let _ = fs::remove_file(directory(cx).join(endpoint.network.as_str()));
+        }
     }
     Ok(())
 }

@@ -20,6 +20,8 @@ pub(crate) struct SyncState {
     first_pending: bool,
     /// Local copies of this host's endpoints. The first listing loads those that the shared store also contains.
     local_copies: BTreeMap<EndpointId, Endpoint>,
+    /// Networks that the first listing must include, because they may have obsolete records of this host.
+    pub(super) marked: BTreeSet<NetworkId>,
     /// Keys of networks that failed to load and must be retried.
     pub(crate) postponed_networks: BTreeSet<String>,
     /// The networks that were removed, which must be deleted again if a restore brings them back.
@@ -48,6 +50,7 @@ impl SyncState {
     pub(crate) fn finish_listing(&mut self) {
         self.first_pending = false;
         self.local_copies.clear();
+        self.marked.clear();
     }
 
     pub(crate) fn gossip_key(&self) -> Option<GossipKey> {

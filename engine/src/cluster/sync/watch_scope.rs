@@ -128,6 +128,7 @@ pub(crate) fn needed_networks(registry: &Registry) -> BTreeSet<NetworkId> {
     needed.extend(registry.endpoints.values().map(|endpoint| &endpoint.network));
     needed.extend(registry.sync.local_copies().values().map(|endpoint| &endpoint.network));
     needed.extend(registry.obsolete.values().map(|endpoint| &endpoint.network));
+    needed.extend(&registry.sync.marked);
     needed.extend(registry.ledger().slots().map(|slot| &slot.place.network));
     needed.extend(registry.runtimes.bindings.values().map(|binding| &binding.network));
     if let Some((local_host, _)) = &registry.this_host {

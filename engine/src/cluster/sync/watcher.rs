@@ -369,9 +369,11 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
         managers.host_access.set_addresses(cx, &network, Some(addresses));
     }
 
+    let marked = obsolete::marked_networks(cx);
     {
         let mut registry = cx.registry.lock();
         registry.sync.await_first_listing(own.endpoints);
+        registry.sync.marked = marked;
         // The returned actions can be ignored because a full reconciliation follows.
         apply::adopt(
             &mut registry,
