@@ -113,7 +113,11 @@ fn failure(node: &Node) -> Option<Fault> {
         return Some(Fault::new(StoreMemberDown, format!("cannot start ({})", error.cause()), log));
     }
     if failures.is_looping() {
-        return Some(Fault::new(StoreMemberDown, "is stopped or keeps exiting", log));
+        let hint = match etcd.start_command() {
+            Some(command) => format!("{log}, or run `{command}` there if you stopped it"),
+            None => log,
+        };
+        return Some(Fault::new(StoreMemberDown, "is stopped or keeps exiting", hint));
     }
     None
 }

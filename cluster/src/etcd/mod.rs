@@ -168,6 +168,14 @@ impl Etcd {
         files.flatten().filter(|file| file.file_name().to_string_lossy().contains(OLD_SUFFIX)).count()
     }
 
+    /// Returns the command that starts a stopped etcd, or `None` if the daemon starts it.
+    pub(crate) fn start_command(&self) -> Option<&'static str> {
+        match self.runner {
+            Runner::Systemd => Some("systemctl start trunkline-store"),
+            Runner::Detached => None,
+        }
+    }
+
     /// Returns the path of etcd's log, or the command that shows it.
     pub(crate) fn log_location(&self) -> String {
         match self.runner {
