@@ -430,3 +430,19 @@ fn joining_host_forgets_a_kept_address_that_another_host_has() {
     let kept: Vec<String> = records.into_iter().map(|record| record.key).collect();
     assert_eq!(kept, [claims[1].key.replace("claim/", "address/")]);
 }
+
+#[test]
+fn static_request_does_not_take_an_address_that_docker_is_giving_to_another_container() {
+    for case in Case::all(&[Docker26, Docker29]).into_iter().filter(|case| !case.is_static) {
+        let (host, _, _) = case.start(POOL);
+        let mut first = TestContainer::new("first", case.client, POOL);
+        first.call(&host, Call::RequestAddress).unwrap();
+
+        let mut second = TestContainer::new("second", case.client, POOL);
+        second.static_address = Some(first.addresses[0].addr());
+        assert_eq!(second.start(&host).unwrap_err().code(), model::ErrorCode::AddressInUse, "{case:?}");
+
+        first.call(&host, Call::CreateEndpoint).unwrap();
+        first.call(&host, Call::Join).unwrap();
+    }
+}
