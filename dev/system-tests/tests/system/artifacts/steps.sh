@@ -39,6 +39,10 @@ uninstall_tarball() { /usr/local/lib/trunkline/install.sh --purge; }
 
 install_plugin() {
     unpack "$artifacts"/trunkline-plugin-*-"$architecture".tar.gz
+    # Some sandboxes withhold CAP_SYS_RESOURCE (bit 24), which the plugin needs only on Linux 5.10.
+    if [ $((0x$(sed -n 's/^CapBnd:\s*//p' /proc/self/status) >> 24 & 1)) = 0 ]; then
+        sed -i -z 's/,\s*"CAP_SYS_RESOURCE"//' unpacked/config.json
+    fi
     # The plugin needs none of the host's programs.
     rm /usr/bin/etcd
     docker plugin create trunkline unpacked
