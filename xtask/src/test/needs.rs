@@ -89,7 +89,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
-    (Need::Keepalived, &["floating::"]),
+    (Need::Keepalived, &["enforcement::multicast::", "floating::"]),
     (Need::Mdns, &["enforcement::multicast::", "multicast::"]),
     (Need::Avahi, &["bystander::", "matrix::", "mdns::"]),
     (Need::Wireshark, &["capture::"]),
