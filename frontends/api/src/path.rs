@@ -89,7 +89,8 @@ pub const CHECK: &str = "/v1/check";
 pub const EXPLAIN: &str = "/v1/explain";
 /// POST works like [`CHECK`], but also tests the path to every other host.
 pub const CHECK_PEERS: &str = "/v1/check/peers";
-/// POST takes a [`model::capture::CaptureRequest`] and streams one JSON [`model::capture::CaptureMessage`] per line, for root only.
+/// POST takes a [`model::capture::CaptureRequest`] and streams one JSON [`model::capture::CaptureMessage`] per line,
+/// for root only.
 pub const CAPTURE: &str = "/v1/capture";
 /// GET returns the shared records as one JSON object per line, the format that `trunkline store import` reads.
 pub const EXPORT: &str = "/v1/store/export";

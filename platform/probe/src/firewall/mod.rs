@@ -1,7 +1,7 @@
 //! Finds the firewall rule that drops a packet.
 //!
-//! Call [`Trace::start`] in a network namespace, send a probe, and call [`Trace::finish`]. This module does not interpret
-//! rules. It reports what the kernel did, from two sources:
+//! Call [`Trace::start`] in a network namespace, send a probe, and call [`Trace::finish`]. This module does not
+//! interpret rules. It reports what the kernel did, from two sources:
 //!
 //! - **nftables**, which includes iptables-nft, Docker and firewalld. A temporary table sets `nftrace` on the packets
 //!   of the given flows, and the kernel then reports each rule that they match (nft(8), "Ruleset debug/tracing").
