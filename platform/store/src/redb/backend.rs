@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use ::redb::backends::FileBackend;
 use ::redb::{BackendError, DatabaseError, StorageBackend};
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
 /// The minimum size of a store file, which is enough for several hundred containers.
@@ -19,11 +20,15 @@ pub(super) const RESERVED_BYTES: u64 = 4 << 20;
 pub(super) struct Preallocated {
     backend: FileBackend,
     file: File,
+    /// The length in bytes that redb expects, which the file may exceed. `None` until redb, with its lock held, asks.
+    ///
+    /// redb takes a length below the reported one for a truncation, and panics if that happens inside a transaction.
+    len: Mutex<Option<u64>>,
 }
 
 impl Preallocated {
     pub(super) fn new(file: &File) -> Result<Self, DatabaseError> {
-        Ok(Self { backend: FileBackend::new(file.try_clone()?)?, file: file.try_clone()? })
+        Ok(Self { backend: FileBackend::new(file.try_clone()?)?, file: file.try_clone()?, len: Mutex::default() })
     }
 }
 
@@ -43,7 +48,11 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
 
 impl StorageBackend for Preallocated {
     fn len(&self) -> io::Result<u64> {
-        self.backend.len()
+        let mut len = self.len.lock();
+        match *len {
+            Some(known) => Ok(known),
+            None => Ok(*len.insert(self.backend.len()?)),
+        }
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -52,7 +61,11 @@ impl StorageBackend for Preallocated {
 
     /// redb accepts a file that is longer than its header says, because a crash before a truncation also leaves one.
     fn set_len(&self, len: u64) -> io::Result<()> {
-        if len > self.len()? { reserve(&self.file, len) } else { Ok(()) }
+        if len > self.backend.len()? {
+            reserve(&self.file, len)?;
+        }
+        *self.len.lock() = Some(len);
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -183,3 +183,27 @@ fn open_never_returns_partial_data_from_corrupt_file() {
     }
     assert!(rejected > 10, "{rejected}");
 }
+
+#[test]
+fn store_grows_into_its_reserved_space_and_beyond() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    let key = |number: usize| format!("key/{:04}", number * 7919 % 2000);
+
+    // The second round grows again, after the deletions have shrunk the database inside its file.
+    let store = Redb::open(&path).unwrap();
+    for _ in 0..2 {
+        for batch in 0..100 {
+            let keys = (batch * 20..batch * 20 + 20).map(key);
+            store.commit(keys.fold(Txn::new(), |txn, key| txn.put(key, vec![b'x'; 1500]))).unwrap();
+        }
+        assert_eq!(store.list("key/").unwrap().0.len(), 2000);
+        for batch in 0..100 {
+            store.commit((batch * 20..batch * 20 + 20).map(key).fold(Txn::new(), Txn::delete)).unwrap();
+        }
+    }
+
+    store.commit(Txn::new().put("last", "1")).unwrap();
+    drop(store);
+    assert!(Redb::open(&path).unwrap().get("last").unwrap().is_some());
+}
