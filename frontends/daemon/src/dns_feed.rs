@@ -25,6 +25,7 @@ pub(crate) use inbox::Reports;
 use kernel::{Kernel, Netns};
 use model::dns::{DnsListener, DnsUpdate};
 use rustix::fs::Uid;
+use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
     AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
@@ -69,7 +70,11 @@ fn open_listener(path: &Path) -> io::Result<UnixListener> {
     std::fs::set_permissions(path, Permissions::from_mode(0o600))?;
     let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     if let Some(user) = user_id(&passwd, DNS_USER) {
-        rustix::fs::chown(path, Some(user), None)?;
+        match rustix::fs::chown(path, Some(user), None) {
+            // The daemon's user namespace does not map the account, so no DNS server can run as it here.
+            Err(Errno::INVAL) => {}
+            outcome => outcome?,
+        }
     }
 
     rustix::net::listen(&socket, MAX_CLIENTS as i32)?;

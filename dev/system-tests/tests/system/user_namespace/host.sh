@@ -8,6 +8,9 @@ mount -t tmpfs tmpfs /run
 # A mount point whose name is not UTF-8 must not disturb the daemon.
 mkdir $'/run/caf\xe9'
 mount -t tmpfs tmpfs $'/run/caf\xe9'
+# The package's account exists, but this user namespace maps only root.
+printf '%s\n' root:x:0:0::/root:/bin/sh trunkline-dns:x:995:995::/:/usr/sbin/nologin >/run/passwd
+mount --bind /run/passwd /etc/passwd
 mount -t sysfs sysfs /sys
 ip link set lo up
 ip link add eth0 up type veth peer name eth1
