@@ -140,10 +140,20 @@ impl History {
             }
             (ErrorCode::AddressInUse, Some(address)) => self.others(run).any(|other| {
                 let is_kept_elsewhere = other.host != run.host && other.starting < run.started;
-                other.may_have(address) && (is_kept_elsewhere || other.overlaps_start_of(run))
+                let has_address = other.may_have(address) && (is_kept_elsewhere || other.overlaps_start_of(run));
+                has_address || self.was_claiming(other, address, run)
             }),
             _ => false,
         }
+    }
+
+    /// Returns whether `other` may have reserved `address` while `run` was starting on the same host, and then lost it
+    /// to another host. Its own addresses do not reveal that, because it went on to get a different one.
+    fn was_claiming(&self, other: &Run, address: IpAddr, run: &Run) -> bool {
+        let is_dynamic = other.container.static_address.is_none();
+        let is_concurrent = other.host == run.host && other.starting < run.started && run.starting < other.started;
+        let mut rivals = self.others(other).filter(|rival| rival.host != other.host && rival.starting < other.started);
+        is_dynamic && is_concurrent && rivals.any(|rival| rival.may_have(address))
     }
 
     /// Returns whether `other` was on another host, and was the last user of its address before `run`.
