@@ -164,8 +164,8 @@ trunkline cluster remove host3",
     (
         "cluster backup",
         r"
-# Save the store and the keys
-trunkline cluster backup /var/backups/trunkline-cluster.json",
+# Save the store and the keys to a new file
+trunkline cluster backup /var/backups/trunkline-2026-12-29.json",
     ),
     (
         "cluster recover",
@@ -174,7 +174,7 @@ trunkline cluster backup /var/backups/trunkline-cluster.json",
 trunkline cluster recover
 
 # Rebuild it on a new machine
-trunkline cluster recover --backup trunkline-cluster.json",
+trunkline cluster recover --backup trunkline-2026-12-29.json",
     ),
     (
         "network create",
