@@ -124,7 +124,6 @@ fn try_offer(
     let (address, offer) = match request {
         AddressRequest::Address(address) => {
             allocate::require_held(&registry, &network, address, outage.as_ref())?;
-            require_no_dynamic_offer(&registry, &network, address)?;
             (address, Offer::Static)
         }
         AddressRequest::In(subnet) => {
@@ -145,21 +144,6 @@ fn try_offer(
         return acquired.map(|_| None);
     }
     Ok(network.subnet_of(address).and_then(|subnet| IpNet::new(address, subnet.prefix.prefix_len()).ok()))
-}
-
-/// Fails if Docker is starting another container with `address`. A static offer may be this request's own, repeated.
-fn require_no_dynamic_offer(registry: &Registry, network: &Network, address: IpAddr) -> Result<(), Error> {
-    let slot = slots::find(registry, network, address);
-    if !slot.is_some_and(|slot| slot.offer == Some(Offer::Dynamic) && slot.user.is_none()) {
-        return Ok(());
-    }
-
-    let message = format!(
-        "network {}: address {address} is already in use by a container that is starting; hint: choose static \
-         addresses outside the network's `--ip-range`",
-        network.name
-    );
-    Err(Error::Conflict(ErrorCode::AddressInUse, message))
 }
 
 /// Frees the address that the request is likely to get, and probes the LAN for it.

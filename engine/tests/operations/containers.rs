@@ -99,14 +99,23 @@ impl TestContainer {
             return Ok(self.addresses.clone());
         }
 
-        for call in START {
-            if let Err(error) = self.call(host, call) {
-                self.stop(host);
-                return Err(error);
-            }
-        }
+        let lock = host.docker_network_lock(self.network.name);
+        let guard = lock.lock().unwrap();
+        self.call_or_stop(host, Call::RequestAddress)?;
+        self.call_or_stop(host, Call::CreateEndpoint)?;
+        drop(guard);
+
+        self.call_or_stop(host, Call::Join)?;
         host.engine().name_endpoint(&self.endpoint, &self.identity(), &[], None).ok();
         Ok(self.addresses.clone())
+    }
+
+    fn call_or_stop(&mut self, host: &TestHost, call: Call) -> Result<(), Error> {
+        let outcome = self.call(host, call);
+        if outcome.is_err() {
+            self.stop(host);
+        }
+        outcome
     }
 
     /// Stops the container. Like the runtimes, it ignores errors.

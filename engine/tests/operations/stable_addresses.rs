@@ -431,18 +431,16 @@ fn joining_host_forgets_a_kept_address_that_another_host_has() {
     assert_eq!(kept, [claims[1].key.replace("claim/", "address/")]);
 }
 
+/// If its request for an IPv6 address fails, Docker never releases the IPv4 address that it got just before.
 #[test]
-fn static_request_does_not_take_an_address_that_docker_is_giving_to_another_container() {
+fn static_request_gets_an_address_that_docker_has_abandoned() {
     for case in Case::all(&[Docker26, Docker29]).into_iter().filter(|case| !case.is_static) {
         let (host, _, _) = case.start(POOL);
-        let mut first = TestContainer::new("first", case.client, POOL);
-        first.call(&host, Call::RequestAddress).unwrap();
+        let mut container = TestContainer::new("pinned", case.client, POOL);
+        container.call(&host, Call::RequestAddress).unwrap();
+        let abandoned = container.addresses[0];
 
-        let mut second = TestContainer::new("second", case.client, POOL);
-        second.static_address = Some(first.addresses[0].addr());
-        assert_eq!(second.start(&host).unwrap_err().code(), model::ErrorCode::AddressInUse, "{case:?}");
-
-        first.call(&host, Call::CreateEndpoint).unwrap();
-        first.call(&host, Call::Join).unwrap();
+        container.static_address = Some(abandoned.addr());
+        assert_eq!(container.start(&host).unwrap()[0], abandoned, "{case:?}");
     }
 }
