@@ -58,10 +58,6 @@ pub(crate) fn remove_endpoint(
         }
     }
 
-    if !is_deleted {
-        obsolete::mark_network(cx, &network.id);
-    }
-
     let mut registry = cx.registry.lock();
     registry.remove_endpoint(&endpoint.id);
     if !is_deleted {
@@ -71,6 +67,9 @@ pub(crate) fn remove_endpoint(
     }
     drop(registry);
 
+    if !is_deleted {
+        obsolete::mark_network(cx, &network.id);
+    }
     claims::flush_or_defer(cx);
     Ok(())
 }

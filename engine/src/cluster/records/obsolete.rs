@@ -23,12 +23,28 @@ fn directory(cx: &Context) -> PathBuf {
     cx.config.run_dir.join("obsolete")
 }
 
-/// Notes that `network` has a record that could not be deleted. A failure is only logged, because `gc` finds it too.
+/// Notes that `network` has a record that could not be deleted, and that the registry already lists as obsolete. A
+/// failure is only logged, because `gc` finds the record too.
 pub(crate) fn mark_network(cx: &Context, network: &NetworkId) {
     let directory = directory(cx);
     let written = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(network.as_str()), ""));
     if let Err(error) = written {
         tracing::warn!(%network, %error, "failed to note that a record must be deleted");
+    }
+}
+
+/// Removes the note about `network` if it has no obsolete records left.
+fn unmark_if_clean(cx: &Context, network: &NetworkId) {
+    let has_records = || cx.registry.lock().obsolete.values().any(|endpoint| endpoint.network == *network);
+    if has_records() {
+        return;
+    }
+
+    // The file is missing if a listing found the record. One that remains only widens the next first listing.
+    let _ = fs::remove_file(directory(cx).join(network.as_str()));
+    // A concurrent detach may have added a record, and written the note just before its removal.
+    if has_records() {
+        mark_network(cx, network);
     }
 }
 
@@ -51,14 +67,8 @@ pub(crate) fn delete_all(cx: &Context) -> Result<(), Error> {
         }
         delete(cx, &endpoint)?;
 
-        let mut registry = cx.registry.lock();
-        registry.obsolete.remove(&endpoint.id);
-        let was_last = registry.obsolete.values().all(|other| other.network != endpoint.network);
-        drop(registry);
-        if was_last {
-            // The file is missing if a listing found the record. One that remains only widens the next first listing.
-            let _ = fs::remove_file(directory(cx).join(endpoint.network.as_str()));
-        }
+        cx.registry.lock().obsolete.remove(&endpoint.id);
+        unmark_if_clean(cx, &endpoint.network);
     }
     Ok(())
 }
