@@ -34,6 +34,8 @@ fn insert(tables: &Map, port: u16, position: usize, table: &Map) -> io::Result<(
 
 /// Gives `port` empty tables.
 pub(super) fn create(tables: &Map, port: u16, has_connections: bool) -> io::Result<()> {
+    // Allocate all tables first, because the caller does not delete those of a port for which this failed.
+    let mut created = Vec::new();
     for (position, capacity) in CAPACITIES.into_iter().enumerate() {
         let table = Map::create_lru(KEY_SIZE, VALUE_SIZE, capacity)?;
         if has_connections && position == CONNECTIONS {
@@ -42,7 +44,11 @@ pub(super) fn create(tables: &Map, port: u16, has_connections: bool) -> io::Resu
             marker[..4].copy_from_slice(&(current_time() + GUESSING_TIME).to_ne_bytes());
             table.put(&[0; KEY_SIZE], &marker)?;
         }
-        insert(tables, port, position, &table)?;
+        created.push(table);
+    }
+
+    for (position, table) in created.iter().enumerate() {
+        insert(tables, port, position, table)?;
     }
     Ok(())
 }
