@@ -73,6 +73,11 @@ fn port_cannot_be_replaced_after_updates() {
 
 /// Uploads enough data from `client` to `address` on `server` that segmentation offload must be used.
 fn assert_large_frames_arrive(client: &Host, server: &Host, address: &str) {
+    // TCP batches a millisecond's worth of data, which on a slow machine is only the minimum of two segments.
+    // BBR would ignore a higher minimum.
+    client.sysctl("net/ipv4/tcp_congestion_control", "reno").unwrap();
+    client.sysctl("net/ipv4/tcp_min_tso_segs", "8").unwrap();
+
     let capture = server.capture("eth0").unwrap();
     let listener = server.enter(|| TcpListener::bind((address, 0))).unwrap().unwrap();
     let sender = client.enter(|| TcpStream::connect(listener.local_addr().unwrap())).unwrap().unwrap();
