@@ -73,7 +73,9 @@ impl<'h> Server<'h> {
             Step::Recreate(project) => self.compose(project, "up -d --force-recreate"),
             Step::Jobs(count) => {
                 let job = "docker run --rm --network lan busybox ping -c 1 -w 10 192.168.1.1";
-                self.run(&format!("for job in $(seq {count}); do {job} || exit; done"))
+                self.run(&format!("for job in $(seq {count}); do {job} || exit; done"))?;
+                self.forget_addresses_leased_to_jobs();
+                Ok(())
             }
             Step::UpdateNetwork(option) => self.run(&format!("trunkline network update -o {option} lan")),
             Step::ToggleHostAccess => {
@@ -141,6 +143,22 @@ impl<'h> Server<'h> {
         }
         for (project, file) in files {
             self.node.write(&format!("/srv/{project}/compose.override.yaml"), &file);
+        }
+    }
+
+    /// Stops expecting the addresses that the router has given to jobs. It may do that only while a service's project
+    /// is down, because removing a container releases its leases.
+    fn forget_addresses_leased_to_jobs(&mut self) {
+        let leases = self.lan.dhcp.leases();
+        for service in LEASED.iter().filter(|service| !self.running.contains(service.project)) {
+            // A line has the expiry time, the client, the address and the hostname.
+            for fields in leases.lines().map(|line| line.split(' ').collect::<Vec<_>>()) {
+                if let [_, _, leased, hostname, ..] = fields[..]
+                    && hostname != service.name
+                {
+                    self.addresses.retain(|(name, _), address| *name != service.name || address != leased);
+                }
+            }
         }
     }
 
