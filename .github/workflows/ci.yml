@@ -35,3 +35,27 @@ jobs:
       - run: rustup default 1.90
       - uses: Swatinem/rust-cache@98c8021b550208e191a6a3145459bfc9fb29c4c0 # v2.8.0
       - run: cargo xtask test --full
+
+  # Debian's Docker is too old for the README's path, on which every service has a lease.
+  current-docker:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.90-trixie
+      options: --privileged --cgroupns host --tmpfs /tmp:exec
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      - name: Unpack Docker's own current package
+        run: |
+          curl -fsSL -o /etc/apt/keyrings/docker.asc https://download.docker.com/linux/debian/gpg
+          echo "deb [signed-by=/etc/apt/keyrings/docker.asc] https://download.docker.com/linux/debian trixie stable" \
+            >/etc/apt/sources.list.d/docker.list
+          apt-get update --error-on=any
+          apt-get download docker-ce
+          dpkg-deb --extract docker-ce_*.deb /opt/docker
+          # The tests install Debian's packages.
+          rm docker-ce_*.deb /etc/apt/sources.list.d/docker.list
+      - run: cargo xtask test lifecycle::home:: docker:: docker_calls:: setup:: mdns::
+        env:
+          TRUNKLINE_LAB_DOCKERD: /opt/docker/usr/bin/dockerd
+          TRUNKLINE_HOME_SEEDS: 1-4

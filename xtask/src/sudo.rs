@@ -11,7 +11,7 @@ use crate::process;
 
 /// The prefixes of the environment variables that commands inherit despite sudo.
 const INHERITED: [&str; 9] =
-    ["CARGO", "RUST", "NEXTEST_", "TRUNKLINE_", "XDG_CACHE_HOME", "NO_COLOR", "UPDATE_DOCS", "http", "no_proxy"];
+    ["CARGO", "RUST", "NEXTEST_", "TRUNKLINE_", "XDG_CACHE_HOME", "NO_COLOR", "UPDATE_", "http", "no_proxy"];
 
 /// Shorter than the time for which sudo remembers a password by default.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);

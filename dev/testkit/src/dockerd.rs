@@ -12,13 +12,13 @@ use tempfile::TempDir;
 
 use crate::reaper::Reaper;
 use crate::supervisor::Supervisor;
-use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command};
+use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command, podman};
 
 /// The path from Debian's docker.io package. Paths are absolute because `PATH` may contain another Docker.
 const DOCKERD: &str = "/usr/sbin/dockerd";
 const DOCKER: &str = "/usr/bin/docker";
 /// The environment variable with another `dockerd` to run: its path, optionally followed by flags.
-pub(crate) const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
+const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
 /// The only binary in the test image, from the busybox-static package.
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -28,6 +28,29 @@ const MARKER_ENV: &str = "TRUNKLINE_LAB_DOCKER";
 /// The message that dockerd logs when it exits because containerd started too slowly.
 const CONTAINERD_TIMEOUT_MESSAGE: &str = "timeout waiting for containerd";
 const MAX_ATTEMPTS: u32 = 5;
+
+/// The `dockerd` that the tests were given instead of Debian's.
+pub(crate) struct GivenDockerd {
+    /// The program and its flags.
+    pub(crate) command: String,
+    /// The program's directory. Its other programs, such as `docker-proxy`, are preferred to Debian's.
+    pub(crate) directory: PathBuf,
+}
+
+impl GivenDockerd {
+    pub(crate) fn from_env() -> Option<Self> {
+        let mut command = env::var(DOCKERD_ENV).ok()?;
+        let program = PathBuf::from(command.split_whitespace().next()?);
+
+        // Docker 29 asks for time namespaces, which Debian's runc does not know. Older versions have no such flag.
+        let help = Command::new(&program).arg("--help").output();
+        if !help.is_ok_and(|help| help.status.success() && !String::from_utf8_lossy(&help.stdout).contains("--feature"))
+        {
+            command += " --feature time-namespaces=false";
+        }
+        Some(Self { command, directory: program.parent()?.to_owned() })
+    }
+}
 
 /// A `dockerd` process on a test host, with a private containerd, data directory and socket.
 ///
@@ -52,9 +75,11 @@ impl<'h> Dockerd<'h> {
     /// Starts dockerd with extra arguments and waits until it is ready.
     pub fn start_with<A: AsRef<str>>(host: &'h Host, arguments: &[A]) -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
-        if let Some(rootfs) = env::var_os(RUNTIMES_ROOTFS_ENV) {
+        // The containerd and the client of an older Debian may be too old for a given dockerd.
+        if env::var_os(RUNTIMES_ROOTFS_ENV).is_some() || env::var_os(DOCKERD_ENV).is_some() {
+            let rootfs = env::var_os(RUNTIMES_ROOTFS_ENV).map_or_else(podman::rootfs, PathBuf::from);
             // Replace /usr in the test host's mount namespace. Libraries resolve without a matching /etc/ld.so.cache.
-            host.run("mount", [OsStr::new("--bind"), Path::new(&rootfs).join("usr").as_os_str(), OsStr::new("/usr")])?;
+            host.run("mount", [OsStr::new("--bind"), rootfs.join("usr").as_os_str(), OsStr::new("/usr")])?;
         }
         let reaper = Reaper::watch([(); 2].map(|()| mark(directory.path())), directory.path())?;
         let data = directory.path().join("data");
@@ -85,8 +110,14 @@ impl<'h> Dockerd<'h> {
         let _ = fs::remove_file(self.path("pid"));
         // Docker hosts that share a store need distinct hostnames.
         let mut command = self.command("unshare", ["--uts", "sh", "-c", "hostname \"$0\" && exec \"$@\""]);
-        let dockerd = env::var(DOCKERD_ENV).unwrap_or_else(|_| DOCKERD.into());
-        command.arg(self.host().name()).args(dockerd.split_whitespace());
+        command.arg(self.host().name());
+        match GivenDockerd::from_env() {
+            Some(given) => {
+                let path = format!("PATH={}:/usr/sbin:/usr/bin:/sbin:/bin", given.directory.display());
+                command.args(["env", &path]).args(given.command.split_whitespace())
+            }
+            None => command.arg(DOCKERD),
+        };
         for (flag, file) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")] {
             command.arg(flag).arg(self.path(file));
         }
@@ -151,6 +182,12 @@ impl<'h> Dockerd<'h> {
     /// Returns the path of the Docker API socket.
     pub fn socket(&self) -> PathBuf {
         self.path("docker.sock")
+    }
+
+    /// Returns the major version of dockerd.
+    pub fn version(&self) -> Result<u32, Error> {
+        let version = self.docker_ok(["version", "--format", "{{.Server.Version}}"])?;
+        Ok(version.split('.').next().and_then(|major| major.parse().ok()).unwrap_or_default())
     }
 
     /// Returns dockerd's log output so far.

@@ -1,6 +1,5 @@
 //! A Debian system container with systemd as PID 1, for testing the installed package.
 
-use std::env;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -9,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustix::process::getpid;
 use tempfile::TempDir;
 
-use crate::dockerd::DOCKERD_ENV;
+use crate::dockerd::GivenDockerd;
 use crate::{Error, Host, Output, command, podman};
 
 /// A script that creates a machine's disk, which is an overlay of a Debian root file system.
@@ -138,15 +137,14 @@ impl<'h> Machine<'h> {
         let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
         let mut command = host.command("sh", ["-c", INSTALL, "sh"]);
         command.arg(podman::rootfs()).arg(directory.path()).arg(host.name()).args(shared);
-        let dockerd = env::var(DOCKERD_ENV).unwrap_or_default();
-        let programs = dockerd.split_whitespace().next().and_then(|program| Path::new(program).parent());
-        command.args(programs);
+        let dockerd = GivenDockerd::from_env();
+        command.args(dockerd.as_ref().map(|given| &given.directory));
         let output = Output { command: "machine setup".into(), ..command::run(host.name(), command)? };
         let machine = Self { host, child: None, init_pid: String::new(), directory };
         machine.succeeded(output)?;
 
-        if let Some(programs) = programs {
-            machine.replace_dockerd(&dockerd, programs)?;
+        if let Some(given) = &dockerd {
+            machine.replace_dockerd(&given.command, &given.directory)?;
         }
         Ok(machine)
     }
