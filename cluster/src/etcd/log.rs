@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use kernel::child;
 use serde::Deserialize;
 
 /// etcd logs this for each of its settings whenever it starts.
@@ -41,17 +42,12 @@ struct Record {
 
 /// Reads the journal of `unit`.
 pub(super) fn from_journal(unit: &str) -> io::Result<String> {
-    let mut journalctl = Command::new("journalctl")
-        .args(["--boot", "--all", "--output=json", "--output-fields=MESSAGE,_LINE_BREAK"])
-        .args(["--lines", TAIL_LINES, "--unit", unit])
-        .env_remove("NOTIFY_SOCKET")
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()?;
+    let mut journalctl = Command::new("journalctl");
+    journalctl.args(["--boot", "--all", "--output=json", "--output-fields=MESSAGE,_LINE_BREAK"]);
+    journalctl.args(["--lines", TAIL_LINES, "--unit", unit]);
 
-    let log = journalctl.stdout.take().map(|output| from_records(BufReader::new(output)));
-    journalctl.wait()?;
-    Ok(log.unwrap_or_default())
+    let output = child::output(&mut journalctl, &[], child::TIMEOUT)?;
+    Ok(from_records(output.stdout.as_slice()))
 }
 
 fn from_records(output: impl BufRead) -> String {

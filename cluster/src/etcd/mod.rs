@@ -40,13 +40,14 @@ impl Version {
     /// Returns the version of the etcd on the `PATH`. Fails if there is none, or if it is too old.
     pub(crate) fn installed() -> Result<Self> {
         let failed = |message: String| Error::new(ErrorCode::EtcdFailed, message);
-        let output = Command::new("etcd").arg("--version").output().map_err(|error| {
-            let hint = Installation::package_hint("etcd-server", Path::exists);
-            match error.kind() {
-                io::ErrorKind::NotFound => failed(format!("etcd is not installed; hint: {hint}")),
-                _ => failed(format!("failed to run etcd: {error}; hint: {hint}")),
-            }
-        })?;
+        let output = kernel::child::output(Command::new("etcd").arg("--version"), &[], kernel::child::TIMEOUT)
+            .map_err(|error| {
+                let hint = Installation::package_hint("etcd-server", Path::exists);
+                match error.kind() {
+                    io::ErrorKind::NotFound => failed(format!("etcd is not installed; hint: {hint}")),
+                    _ => failed(format!("failed to run etcd: {error}; hint: {hint}")),
+                }
+            })?;
 
         let text = String::from_utf8_lossy(&output.stdout);
         if let Some(version) = text.strip_prefix("etcd Version: ").and_then(Self::parse)

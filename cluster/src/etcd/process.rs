@@ -234,12 +234,12 @@ fn spawn_without_new_privileges(command: &mut Command) -> io::Result<Child> {
 
 /// Returns what a program prints, which is nothing if it cannot be run.
 fn output(program: &str, arguments: &[&str]) -> String {
-    let output = Command::new(program).args(arguments).env_remove("NOTIFY_SOCKET").output();
+    let output = kernel::child::output(Command::new(program).args(arguments), &[], kernel::child::TIMEOUT);
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
 fn systemctl(verb: &str) -> Result<()> {
-    let output = Command::new("systemctl").args([verb, UNIT]).env_remove("NOTIFY_SOCKET").output();
+    let output = kernel::child::output(Command::new("systemctl").args([verb, UNIT]), &[], kernel::child::UNIT_TIMEOUT);
     let output = output.map_err(|error| failed(format!("failed to run systemctl: {error}")))?;
     if output.status.success() {
         return Ok(());

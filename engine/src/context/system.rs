@@ -29,7 +29,8 @@ pub(crate) fn is_fully_running() -> bool {
         return true;
     }
 
-    let Ok(output) = Command::new("systemctl").arg("is-system-running").output() else { return false };
+    let output = kernel::child::output(Command::new("systemctl").arg("is-system-running"), &[], kernel::child::TIMEOUT);
+    let Ok(output) = output else { return false };
     matches!(output.stdout.trim_ascii(), b"running" | b"degraded")
 }
 

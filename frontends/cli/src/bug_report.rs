@@ -1,16 +1,13 @@
 //! `trunkline bug-report`.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use model::Installation;
 
 use crate::error::Error;
 use crate::output;
 use crate::session::Session;
-
-/// The exit code of `timeout` if the command is not installed.
-const COMMAND_NOT_FOUND: i32 = 127;
 
 /// The commands whose output is reported. None of them prints a setting, a label or a key.
 const COMMANDS: [&[&str]; 12] = [
@@ -53,11 +50,11 @@ fn report_command(session: &Session, words: &[&str]) -> Result<(), Error> {
     } else {
         words[0].into()
     };
-    let mut command = Command::new("timeout");
-    command.arg("30").arg(program).args(&words[1..]);
+    let mut command = Command::new(program);
+    command.args(&words[1..]).env("TRUNKLINE_SOCKET", session.socket());
 
-    let text = match command.env("TRUNKLINE_SOCKET", session.socket()).stdin(Stdio::null()).output() {
-        Ok(result) if result.status.code() == Some(COMMAND_NOT_FOUND) => return Ok(()),
+    let text = match kernel::child::output(&mut command, &[], kernel::child::TIMEOUT) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Ok(result) => {
             let status = if result.status.success() { String::new() } else { result.status.to_string() };
             String::from_utf8_lossy(&[result.stdout, result.stderr, status.into()].concat()).into_owned()

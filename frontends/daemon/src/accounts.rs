@@ -63,9 +63,7 @@ fn look_up(uid: u32) -> Result<Account, ApiError> {
 
 /// Returns the NUL-terminated names that id(1) prints. An unknown user has none.
 fn run_id(flags: &str, uid: u32) -> Result<Vec<String>, ApiError> {
-    let output = Command::new("id")
-        .args([flags, &uid.to_string()])
-        .output()
+    let output = kernel::child::output(Command::new("id").args([flags, &uid.to_string()]), &[], kernel::child::TIMEOUT)
         .map_err(|error| ApiError::internal(format!("failed to run id: {error}")))?;
     let text = String::from_utf8_lossy(&output.stdout);
     Ok(text.split_terminator('\0').map(str::to_owned).collect())

@@ -18,6 +18,6 @@ pub(crate) fn began() -> Option<Timestamp> {
 }
 
 fn systemctl(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("systemctl").args(arguments).output().ok()?;
+    let output = kernel::child::output(Command::new("systemctl").args(arguments), &[], kernel::child::TIMEOUT).ok()?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -33,6 +33,7 @@ use cache::RecordCache;
 pub use config::Flags;
 pub use error::Error;
 use fd_store::Descriptors;
+use kernel::watchdog::Watchdog;
 use model::dns::DnsListener;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
@@ -66,6 +67,8 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
         let mut term = stop(SignalKind::terminate())?;
         let mut int = stop(SignalKind::interrupt())?;
 
+        tokio::spawn(feed(Watchdog::start().map_err(failed("start the watchdog"))?));
+
         // The readiness notification only matters under systemd.
         let _ = sd_notify::notify(&[NotifyState::Ready]);
         tracing::info!(version = env!("CARGO_PKG_VERSION"), domain = %service.domain, "ready");
@@ -79,6 +82,14 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
     })?;
 
     cache.write(&service)
+}
+
+/// Feeds `watchdog` for as long as the runtime runs. Never returns.
+async fn feed(watchdog: Watchdog) {
+    loop {
+        watchdog.feed();
+        tokio::time::sleep(watchdog.interval()).await;
+    }
 }
 
 /// Serves the sockets that an earlier process saved. Drops a listener that lacks its UDP or TCP socket.

@@ -30,6 +30,7 @@ use std::sync::Arc;
 pub use config::Flags;
 pub use error::Error;
 use guard::Guard;
+use kernel::watchdog::Watchdog;
 use page::Page;
 use tls::Identity;
 use tokio::signal::unix::{SignalKind, signal};
@@ -103,12 +104,23 @@ impl Server {
             let listener = tokio::net::TcpListener::from_std(self.listener)
                 .map_err(|source| Error::Start { operation: "register the socket", source })?;
 
+            let watchdog =
+                Watchdog::start().map_err(|source| Error::Start { operation: "start the watchdog", source })?;
             tokio::select! {
+                () = feed(watchdog) => {}
                 () = connections::serve(listener, self.identity.map(|identity| identity.config.into()), router) => {}
                 _ = term.recv() => {}
                 _ = int.recv() => {}
             }
             Ok(())
         })
+    }
+}
+
+/// Feeds `watchdog` for as long as the runtime runs. Never returns.
+async fn feed(watchdog: Watchdog) {
+    loop {
+        watchdog.feed();
+        tokio::time::sleep(watchdog.interval()).await;
     }
 }

@@ -4,7 +4,9 @@
 //! [`Rtnl`] implements [`Kernel`] for the running kernel. For tests, the `fake` feature adds the in-memory
 //! `fake::FakeKernel` and the fault-injecting wrapper `faulty::FaultyKernel`.
 
+pub mod child;
 mod describe;
+pub mod docker;
 mod error;
 mod event;
 #[cfg(any(test, feature = "fake"))]
@@ -28,6 +30,7 @@ pub mod sys;
 mod sysctl;
 mod traits;
 mod user_namespace;
+pub mod watchdog;
 mod workers;
 
 pub use error::Error;

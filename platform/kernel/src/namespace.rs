@@ -14,7 +14,7 @@ use rustix::fs::{self, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{Error, SandboxPath, user_namespace};
+use crate::{Error, SandboxPath, docker, user_namespace};
 
 /// NSFS_MAGIC of linux/magic.h.
 const NSFS_MAGIC: u64 = 0x6e73_6673;
@@ -46,15 +46,45 @@ fn open(path: &Path) -> Result<Option<Namespace>, Errno> {
     // the descriptor, because the path could be replaced in between.
     let held = match split_user_path(path) {
         Some((root, inner)) => user_namespace::locate(root, inner)?,
-        None => fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?,
+        None => locate(path)?,
     };
-    let filesystem = fs::fstatfs(&held)?;
-    if filesystem.f_type as u64 != NSFS_MAGIC {
+    if !is_namespace(&held)? {
         return Ok(None);
     }
 
     let file = fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty())?;
     Ok(Some(Namespace { file, path: Some(path.to_owned()) }))
+}
+
+/// Opens `path` with `O_PATH`. If only Docker has a namespace mounted there, opens that.
+fn locate(path: &Path) -> Result<OwnedFd, Errno> {
+    let to_errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::IO);
+    let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    if is_namespace(&held)? {
+        return Ok(held);
+    }
+
+    match docker::mounter_of(path).map_err(to_errno)? {
+        // Docker may just have exited, which says nothing about its container.
+        Some(pid) => docker::open_as(pid, path, OFlags::PATH).map_err(|_| Errno::AGAIN),
+        None => Ok(held),
+    }
+}
+
+/// Returns whether `file` is a namespace of any type.
+pub(crate) fn is_namespace(file: &OwnedFd) -> Result<bool, Errno> {
+    Ok(fs::fstatfs(file)?.f_type as u64 == NSFS_MAGIC)
+}
+
+/// Opens the directory in which the namespace at `path` is mounted, in the mount namespace that has that mount.
+pub(crate) fn open_directory(path: &Path) -> io::Result<OwnedFd> {
+    let directory = path.parent().unwrap_or(path);
+    if !may_exist(path)
+        && let Some(pid) = docker::mounter_of(path)?
+    {
+        return docker::open_as(pid, directory, OFlags::RDONLY | OFlags::DIRECTORY);
+    }
+    Ok(std::fs::File::open(directory)?.into())
 }
 
 /// Opens the namespace with `inode` at `path`. Returns `None` if the path refers to anything else.
@@ -182,6 +212,10 @@ impl Namespace {
             Ok(Some(namespace)) => {
                 let found = namespace.identity(boot)?;
                 if found == *id { Ok(namespace) } else { Err(gone()) }
+            }
+            // A search of Docker's mounts that could not be completed proves nothing.
+            Err(errno @ (Errno::AGAIN | Errno::MFILE | Errno::NFILE | Errno::NOMEM)) if path.exists() => {
+                Err(open_error(path, errno))
             }
             Err(errno) if split_user_path(path).is_some() || may_exist(path) => Err(open_error(path, errno)),
             _ => Err(gone()),

@@ -1,32 +1,22 @@
 //! Runs the firewall commands.
 
-use std::io::{self, Write};
-use std::process::{Command, Output, Stdio};
+use std::io;
+use std::process::{Command, Output};
 
-use crate::Error;
+use crate::{Error, child};
 
 /// Runs `program` in the calling thread's namespace with `input` on stdin, and returns its stdout.
 pub(crate) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> Result<String, Error> {
     let failed = |reason: String| Error::Program { op: op.into(), program: program.into(), reason };
 
     let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Callers parse the output, so it must not be localized.
-    let mut child = command.env("LC_ALL", "C").spawn().map_err(|error| spawn_error(program, op, &error))?;
-
-    if let Some(mut stdin) = child.stdin.take() {
-        match stdin.write_all(input.as_bytes()) {
-            // The child has already exited; its stderr explains why.
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
-            written => written.map_err(|error| failed(error.to_string()))?,
-        }
-    }
-
-    let output = child.wait_with_output().map_err(|error| failed(error.to_string()))?;
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(failed(failure_reason(&output)))
+    command.args(arguments).env("LC_ALL", "C");
+    match child::output(&mut command, input.as_bytes(), child::TIMEOUT) {
+        Ok(output) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(output) => Err(failed(failure_reason(&output))),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(failed(error.to_string())),
+        Err(error) => Err(spawn_error(program, op, &error)),
     }
 }
 
@@ -63,9 +53,7 @@ fn package(program: &str) -> &str {
 
 /// Returns whether `program` can be executed.
 pub(crate) fn exists(program: &str) -> bool {
-    let mut command = Command::new(program);
-    command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok()
+    !matches!(run(program, &["--version"], "", "run"), Err(Error::NotStarted { .. }))
 }
 
 #[cfg(test)]

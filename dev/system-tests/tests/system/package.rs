@@ -304,6 +304,48 @@ fn docker_boots_whatever_is_wrong_with_trunkline() {
 }
 
 #[test]
+fn watchdog_replaces_a_hung_relay_and_dns_server() {
+    let (_switch, host, router) = lan();
+    let fixture = PackageFixture::installed(&host, &router);
+    let units = ["trunkline-docker", "trunkline-dns"];
+    let restarts = |unit: &str| fixture.ok(&format!("systemctl show {unit} -P NRestarts"));
+    for unit in units {
+        assert_eq!(fixture.ok(&format!("systemctl show {unit} -P WatchdogUSec")), "30s");
+        let drop_in = format!("/etc/systemd/system/{unit}.service.d");
+        fixture.ok(&format!(r"mkdir {drop_in} && printf '[Service]\nWatchdogSec=4\n' > {drop_in}/test.conf"));
+    }
+    fixture.ok(&format!("systemctl daemon-reload && systemctl restart {} && sleep 6", units.join(" ")));
+
+    for unit in units {
+        assert_eq!(restarts(unit), "0", "{unit} was idle");
+        fixture.ok(&format!("systemctl kill -s STOP {unit}"));
+    }
+    until!(units.iter().all(|unit| restarts(unit) == "1"));
+}
+
+/// Ubuntu's snap mounts the containers' network namespaces where the host sees only empty files.
+#[test]
+fn docker_works_in_a_mount_namespace_of_its_own() {
+    let (_switch, host, router) = lan();
+    let fixture = PackageFixture::installed(&host, &router);
+    let drop_in = "/etc/systemd/system/docker.service.d";
+    let settings =
+        r"[Service]\nPrivateMounts=yes\nExecStart=\nExecStart=/usr/sbin/dockerd -H fd:// --exec-root=/run/snap";
+    fixture.ok(&format!("mkdir -p {drop_in} && printf '{settings}' > {drop_in}/zz-test.conf"));
+    fixture.ok("systemctl daemon-reload && systemctl mask --now containerd && systemctl restart docker");
+    fixture.machine.import_busybox("docker").unwrap();
+    fixture.ok(
+        "docker network create -d trunkline-macvlan --ipam-driver trunkline -o parent=eth0 --subnet 192.168.1.0/24 lan",
+    );
+    fixture.ok("docker run -d --name web --network lan --ip 192.168.1.20 -p 80:8096 busybox httpd -f -p 8096 -h /etc");
+    assert_eq!(fixture.ok("stat -f -c %T /run/snap/netns/* | sort -u"), "tmpfs");
+
+    // Only rules in the container's namespace can map the port.
+    until!(router.output("curl", ["-sf", "-m", "1", "http://192.168.1.20/hostname"]).unwrap().success());
+    fixture.ok("systemctl restart trunkline && trunkline check");
+}
+
+#[test]
 fn startup_failure_is_reported_to_clients() {
     let (_switch, host, router) = lan();
     let fixture = PackageFixture::installed(&host, &router);

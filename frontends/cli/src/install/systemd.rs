@@ -20,7 +20,8 @@ pub(super) fn stop_relay() -> Result<(), Error> {
 
 fn systemctl(args: &[&str]) -> Result<(), Error> {
     let failed = |source| Error::File { operation: "run", path: "systemctl".into(), source };
-    let result = Command::new("systemctl").args(args).output().map_err(failed)?;
+    let result = kernel::child::output(Command::new("systemctl").args(args), &[], kernel::child::UNIT_TIMEOUT)
+        .map_err(failed)?;
     if result.status.success() {
         return Ok(());
     }

@@ -229,7 +229,8 @@ impl Docker {
 
 /// Returns whether Docker is stopped, although systemd holds its socket. A request would start it and its containers.
 fn starts_on_demand() -> bool {
-    let states = Command::new("systemctl").args(["is-active", "docker.socket", "docker.service"]).output();
+    let arguments = ["is-active", "docker.socket", "docker.service"];
+    let states = kernel::child::output(Command::new("systemctl").args(arguments), &[], kernel::child::TIMEOUT);
     states.is_ok_and(|states| states.stdout == b"active\ninactive\n")
 }
 

@@ -1,7 +1,8 @@
 //! Manages the network of root's Podman through its command, because its API service is usually off.
 
 use std::collections::BTreeMap;
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
 use model::ErrorCode;
 use model::view::NetworkView;
@@ -91,9 +92,12 @@ pub(super) fn remove_network(name: &str) -> Result<(), Error> {
     podman(&["network", "rm", name]).map(drop)
 }
 
+/// How long Podman may take. Its first command after a boot refreshes the state of all containers.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 /// Runs Podman, and returns its output.
 fn podman(arguments: &[&str]) -> Result<String, Error> {
-    let reason = match Command::new("podman").args(arguments).stdin(Stdio::null()).output() {
+    let reason = match kernel::child::output(Command::new("podman").args(arguments), &[], TIMEOUT) {
         Ok(output) if output.status.success() => return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: ").to_owned(),
         Err(error) => error.to_string(),

@@ -1,5 +1,6 @@
 //! Decides how long Docker waits for each call, and what it is told if the daemon does not answer.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +30,16 @@ const REQUEST_PATIENCE: Duration = Duration::from_secs(8);
 const IN_FLIGHT_PATIENCE: Duration = Duration::from_secs(45);
 /// How long a request waits to be sent, even with a heartbeat. A daemon that polls forever while it starts has one too.
 const STARTUP_LIMIT: Duration = Duration::from_secs(300);
+const LIMITS: Limits = Limits { first: Duration::from_secs(180), repeated: Duration::from_secs(15) };
+
+/// How long a daemon that has a heartbeat may work on a request.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// This must outlast the default wait for a DHCP server.
+    first: Duration,
+    /// The limit for a method whose previous request was stuck too. Docker queues the others behind each one.
+    repeated: Duration,
+}
 
 /// The state that all plugins share.
 pub(super) struct Relay {
@@ -36,6 +47,9 @@ pub(super) struct Relay {
     socket: PathBuf,
     backlog: Arc<Backlog>,
     outage: Mutex<Option<Outage>>,
+    limits: Limits,
+    /// The methods whose latest request the daemon did not finish in time.
+    stuck: Mutex<BTreeSet<String>>,
 }
 
 /// The time from a request that was refused until the daemon answers again.
@@ -53,10 +67,16 @@ struct Outage {
 impl Relay {
     /// Creates the relay, and starts delivering its backlog.
     pub(super) fn start(socket: &Path, state_dir: &Path) -> Arc<Self> {
+        Self::with_limits(socket, state_dir, LIMITS)
+    }
+
+    fn with_limits(socket: &Path, state_dir: &Path, limits: Limits) -> Arc<Self> {
         let relay = Arc::new(Self {
             socket: socket.into(),
             backlog: Arc::new(Backlog::load(state_dir, socket)),
             outage: Mutex::default(),
+            limits,
+            stuck: Mutex::default(),
         });
         tokio::spawn(Arc::clone(&relay.backlog).deliver());
         tokio::spawn(Arc::clone(&relay.backlog).sync_changes());
@@ -130,10 +150,14 @@ impl Relay {
         };
         let reason = tokio::select! {
             reply = deliver => match reply {
-                Some(reply) => return Ok(reply),
+                Some(reply) => {
+                    self.stuck.lock().remove(&delivery.call.method);
+                    return Ok(reply);
+                }
                 None => "the daemon crashes whenever it gets this request".to_owned(),
             },
             reason = self.request_overdue(&delivery, is_critical) => reason,
+            reason = self.request_stuck(&delivery) => reason,
         };
 
         tracing::warn!(plugin = delivery.call.plugin, method = delivery.call.method, reason, "refused a call");
@@ -144,6 +168,20 @@ impl Relay {
             self.backlog.push(Arc::new(Delivery::new(self.socket.clone(), call)), None);
         }
         Err(reason)
+    }
+
+    /// Waits until a request has been with the daemon for too long. A heartbeat shows only that the process runs.
+    async fn request_stuck(&self, delivery: &Delivery) -> String {
+        while !delivery.progress().was_sent {
+            sleep(POLL_INTERVAL).await;
+        }
+
+        let method = &delivery.call.method;
+        let is_repeated = self.stuck.lock().contains(method);
+        let limit = if is_repeated { self.limits.repeated } else { self.limits.first };
+        sleep(limit).await;
+        self.stuck.lock().insert(method.clone());
+        format!("the daemon has not finished this request within {limit:?}")
     }
 
     /// Waits until the daemon has been silent or starting for too long, and returns what is wrong with it.
@@ -207,4 +245,36 @@ fn success(body: &Value) -> Reply {
 fn refusal(plugin: Plugin, reason: &str) -> Reply {
     let message = format!("Trunkline is unavailable: {reason}; hint: {}", api::unresponsive_hint());
     success(&docker::error_body(plugin, ErrorCode::DaemonUnreachable, &message))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::routing::{get, post};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn request_that_a_live_daemon_never_finishes_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("api.sock");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let daemon = axum::Router::new().route(api::path::VERSION, get(async || "{}"));
+        let daemon = daemon.fallback(post(std::future::pending::<()>));
+        tokio::spawn(async move {
+            loop {
+                let stream = hyper_util::rt::TokioIo::new(listener.accept().await.unwrap().0);
+                let service = hyper_util::service::TowerToHyperService::new(daemon.clone());
+                tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(stream, service));
+            }
+        });
+
+        let limits = Limits { first: Duration::from_millis(20), repeated: Duration::from_millis(10) };
+        let relay = Relay::with_limits(&socket, directory.path(), limits);
+        for limit in [limits.first, limits.repeated] {
+            let call =
+                Call { plugin: "trunkline".into(), method: "/IpamDriver.RequestAddress".into(), body: "{}".into() };
+            let reason = relay.request(call, false, None).await.err().unwrap();
+            assert!(reason.ends_with(&format!("within {limit:?}")), "{reason}");
+        }
+    }
 }

@@ -2,7 +2,8 @@
 //!
 //! Docker has no timeout for a plugin that accepts a call, waits 15 seconds per call for one that is absent, and drops
 //! the body when it retries (`pkg/plugins/client.go` in moby). The relay hides all of this. It repeats a call until the
-//! daemon has answered, waits only while the daemon has a heartbeat, and queues the calls that need no answer.
+//! daemon has answered, waits only while the daemon has a heartbeat and never beyond a deadline, and queues the calls
+//! that need no answer.
 //!
 //! It reads neither the configuration file nor the store, so that what stops the daemon does not stop it.
 
@@ -22,6 +23,7 @@ use docker::Plugin;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kernel::watchdog::Watchdog;
 use sd_notify::NotifyState;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -97,6 +99,7 @@ async fn serve(flags: &RelayFlags, socket: &Path) -> Result<(), Error> {
         files.extend(file);
     }
 
+    tokio::spawn(feed(Watchdog::start().map_err(service::server_error("start the watchdog"))?));
     let relay = Relay::start(socket, &flags.state_dir);
     // Each open connection holds a receiver.
     let (connections, _) = watch::channel(());
@@ -125,6 +128,14 @@ async fn serve(flags: &RelayFlags, socket: &Path) -> Result<(), Error> {
     }
     connections.closed().await;
     Ok(())
+}
+
+/// Feeds `watchdog` for as long as the runtime runs. Never returns.
+async fn feed(watchdog: Watchdog) {
+    loop {
+        watchdog.feed();
+        sleep(watchdog.interval()).await;
+    }
 }
 
 fn register(listener: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {

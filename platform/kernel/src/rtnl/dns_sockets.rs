@@ -1,10 +1,8 @@
 //! Opens the descriptors that the unprivileged DNS server needs for one listener.
 
-use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
-use std::path::Path;
 
 use model::dns::REDIRECT_MARK;
 use socket2::{Domain, SockRef, Socket, Type};
@@ -12,7 +10,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use crate::sys::socket;
 
 /// Binds to `at` in the calling thread's namespace. If that is a Docker container's, `directory` has its file.
-pub(super) fn open(at: SocketAddr, directory: Option<&Path>) -> io::Result<Vec<OwnedFd>> {
+pub(super) fn open(at: SocketAddr, directory: Option<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
     // In a container, the same socket also queries the servers on its networks.
     let udp = UdpSocket::bind(if directory.is_some() { (Ipv4Addr::UNSPECIFIED, at.port()).into() } else { at })?;
     // The default buffer holds about 250 queries.
@@ -26,5 +24,5 @@ pub(super) fn open(at: SocketAddr, directory: Option<&Path>) -> io::Result<Vec<O
     let outgoing = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?;
     outgoing.set_mark(REDIRECT_MARK)?;
     SockRef::from(&udp).set_mark(REDIRECT_MARK)?;
-    Ok(vec![udp.into(), tcp.into(), outgoing.into(), File::open(directory)?.into()])
+    Ok(vec![udp.into(), tcp.into(), outgoing.into(), directory])
 }

@@ -552,7 +552,7 @@ impl Kernel for Rtnl {
         }
 
         let directory = match netns.namespace() {
-            Some(sandbox) if listener.sandbox.is_some() => sandbox.path.parent(),
+            Some(sandbox) if listener.sandbox.is_some() => Some(crate::namespace::open_directory(&sandbox.path)?),
             _ => None,
         };
         self.within(netns, || Ok(dns_sockets::open(listener.address, directory))).map_err(std::io::Error::other)?

@@ -8,6 +8,8 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::process::{self, Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use kernel::child::{self, DeadlineReader};
+
 use crate::firewall::ruleset::Ruleset;
 use crate::firewall::{Direction, Flow, program};
 
@@ -47,8 +49,8 @@ impl Marker {
             writeln!(input, "{script}\ndescribe meta nftrace")?;
         }
 
-        for line in BufReader::new(output).lines() {
-            let line = line?;
+        for line in BufReader::new(DeadlineReader::new(output, child::TIMEOUT)).lines() {
+            let line = line.map_err(|error| program::spawn_error("nft", &error))?;
             if line.contains("meta expression") {
                 return Ok(marker);
             }

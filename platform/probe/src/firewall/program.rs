@@ -3,18 +3,16 @@
 //! A container with `CAP_NET_ADMIN` chooses the names and comments in its own ruleset, so all of it is untrusted.
 
 use std::io;
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use kernel::child;
 
 /// The maximum length of untrusted text in a report, in characters.
 const MAX_TEXT_CHARS: usize = 300;
 
 /// Runs `program` in the calling thread's namespace and returns its standard output.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
-    let output = Command::new(program)
-        .args(arguments)
-        .env("LC_ALL", "C")
-        .stdin(Stdio::null())
-        .output()
+    let output = child::output(Command::new(program).args(arguments).env("LC_ALL", "C"), &[], child::TIMEOUT)
         .map_err(|error| spawn_error(program, &error))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
