@@ -22,6 +22,10 @@ const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(50);
 const PROBES_PER_ROUND: usize = 8;
 /// Number of rounds from one batch of probes for failed hosts to the next. A batch is also [`PROBES_PER_ROUND`].
 const ROUNDS_PER_RECOVERY_PROBE: usize = 5;
+/// The most rounds that pass between two probes of a host while their results change nothing.
+const MAX_BACKOFF_ROUNDS: usize = 8;
+/// Maximum number of probes in a round that only repeat a result. An outage must not add load to a struggling cluster.
+const REPEATS_PER_ROUND: usize = 2;
 /// Time to wait for the reply to an echo request.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time to wait for a daemon, which allows for a TLS handshake through a member.
@@ -73,13 +77,14 @@ fn lease_of(cx: &Context, state: &ConnectionState, known: &HostState) -> Lease {
 }
 
 /// Judges all other hosts by their leases, and returns those for which a probe can change something.
-fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<(HostId, Liveness)> {
+fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<Suspect> {
     let state = cluster.reachability.state();
     let mut registry = cx.registry.lock();
     let mut suspects = Vec::new();
     let mut cleared = Vec::new();
     for (id, known) in registry.hosts.iter().filter(|(id, _)| **id != cx.this_host.id) {
-        let is_suspect = match lease_of(cx, &state, known) {
+        let lease = lease_of(cx, &state, known);
+        let is_suspect = match lease {
             Lease::Held => {
                 if known.liveness != Liveness::Alive {
                     cleared.push(id.clone());
@@ -94,7 +99,7 @@ fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<(HostId, Livenes
             }
         };
         if is_suspect {
-            suspects.push((id.clone(), known.liveness));
+            suspects.push(Suspect { id: id.clone(), liveness: known.liveness, lease });
         }
     }
 
@@ -104,19 +109,51 @@ fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<(HostId, Livenes
     suspects
 }
 
-/// Chooses the suspects that have waited longest for a probe. `probed` has the round of each one's latest probe.
-fn choose(mut suspects: Vec<(HostId, Liveness)>, probed: &mut BTreeMap<HostId, usize>, round: usize) -> Vec<HostId> {
-    probed.retain(|id, _| suspects.iter().any(|(suspect, _)| suspect == id));
-    suspects.sort_by_key(|(id, _)| probed.get(id).copied());
-    let (failed, others): (Vec<_>, Vec<_>) = suspects.into_iter().partition(|(_, state)| *state == Liveness::Failed);
+/// A host for which a probe can change something.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Suspect {
+    id: HostId,
+    liveness: Liveness,
+    lease: Lease,
+}
 
-    let mut chosen: Vec<HostId> = others.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id).collect();
-    // The containers of a failed host can come back without its daemon.
-    if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) {
-        chosen.extend(failed.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id));
+/// The latest probe of a host.
+struct Probed {
+    round: usize,
+    /// What was known about the host at that time.
+    before: Suspect,
+    /// The number of rounds until the next probe, if the host is still in that state.
+    backoff: usize,
+}
+
+/// Chooses the suspects that have waited longest for a probe. Those whose state does not change wait ever longer.
+fn choose(mut suspects: Vec<Suspect>, probed: &mut BTreeMap<HostId, Probed>, round: usize) -> Vec<HostId> {
+    probed.retain(|id, _| suspects.iter().any(|suspect| suspect.id == *id));
+    suspects.sort_by_key(|suspect| probed.get(&suspect.id).map(|last| last.round));
+
+    let mut changed = Vec::new();
+    let mut repeats = Vec::new();
+    let mut failed = Vec::new();
+    for suspect in suspects {
+        match probed.get(&suspect.id).filter(|last| last.before == suspect) {
+            _ if suspect.liveness == Liveness::Failed => failed.push((suspect, 1)),
+            None => changed.push((suspect, 1)),
+            Some(last) if round.wrapping_sub(last.round) >= last.backoff => {
+                repeats.push((suspect, MAX_BACKOFF_ROUNDS.min(2 * last.backoff)));
+            }
+            Some(_) => {}
+        }
     }
-    for id in &chosen {
-        probed.insert(id.clone(), round);
+
+    changed.truncate(PROBES_PER_ROUND);
+    repeats.truncate(REPEATS_PER_ROUND);
+    // The containers of a failed host can come back without its daemon.
+    failed.truncate(if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) { PROBES_PER_ROUND } else { 0 });
+
+    let mut chosen = Vec::new();
+    for (before, backoff) in changed.into_iter().chain(repeats).chain(failed) {
+        chosen.push(before.id.clone());
+        probed.insert(before.id.clone(), Probed { round, before, backoff });
     }
     chosen
 }
@@ -222,21 +259,43 @@ pub(crate) fn detect_failures(cx: &Context, managers: &Managers, cluster: &Clust
 mod tests {
     use super::*;
 
+    fn suspects(count: u8, liveness: Liveness) -> Vec<Suspect> {
+        let ids = (0..count).map(|number| HostId::from_entropy([number; 32]));
+        ids.map(|id| Suspect { id, liveness, lease: Lease::Unverified }).collect()
+    }
+
     #[test]
     fn every_suspect_is_probed_with_bounded_work_per_round() {
-        let state = |number: u8| if number < 10 { Liveness::Failed } else { Liveness::Alive };
-        let suspects: Vec<_> = (0..200).map(|number| (HostId::from_entropy([number; 32]), state(number))).collect();
+        let mut suspects = suspects(200, Liveness::Alive);
+        for suspect in &mut suspects[..10] {
+            suspect.liveness = Liveness::Failed;
+        }
+
         let mut probed = BTreeMap::new();
-        for round in 0..50_usize {
+        for round in 0..25_usize {
             let batches = if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) { 2 } else { 1 };
-            assert_eq!(choose(suspects.clone(), &mut probed, round).len(), batches * PROBES_PER_ROUND);
+            assert!(
+                choose(suspects.clone(), &mut probed, round).len() <= batches * PROBES_PER_ROUND + REPEATS_PER_ROUND
+            );
         }
         assert_eq!(probed.len(), suspects.len());
     }
 
     #[test]
+    fn long_outage_causes_few_probes_but_a_change_is_probed_at_once() {
+        for (hosts, most) in [(2, 10), (100, 80)] {
+            let mut suspects = suspects(hosts, Liveness::Alive);
+            let mut probed = BTreeMap::new();
+            let counts: Vec<usize> = (0..80).map(|round| choose(suspects.clone(), &mut probed, round).len()).collect();
+            assert_eq!(counts[40..].iter().sum::<usize>(), most, "{hosts} hosts");
+
+            suspects[1].lease = Lease::Expired;
+            assert!(choose(suspects.clone(), &mut probed, 80).contains(&suspects[1].id), "{hosts} hosts");
+        }
+    }
+
+    #[test]
     fn a_few_failed_hosts_do_not_wait_for_each_other() {
-        let failed: Vec<_> = (0..5).map(|number| (HostId::from_entropy([number; 32]), Liveness::Failed)).collect();
-        assert_eq!(choose(failed, &mut BTreeMap::new(), 0).len(), 5);
+        assert_eq!(choose(suspects(5, Liveness::Failed), &mut BTreeMap::new(), 0).len(), 5);
     }
 }

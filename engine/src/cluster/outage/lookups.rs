@@ -20,6 +20,8 @@ use crate::registry::Registry;
 const MAX_CONCURRENT: usize = 16;
 /// Number of hosts that a round asks in rotation, which makes up for lost requests at a constant cost.
 const HOSTS_PER_ROUND: usize = 2;
+/// The most rounds from one step of the rotation to the next, which is reached while no lookup is requested.
+const MAX_BACKOFF_ROUNDS: u32 = 8;
 /// Minimum number of rounds between the lookups for misses, of which a container can cause any number.
 const ROUNDS_PER_MISS: u32 = 5;
 
@@ -59,6 +61,7 @@ fn local_endpoints(registry: &Registry, network: &NetworkId) -> Vec<AnnouncedEnd
 pub(crate) fn run_lookups(cx: &Context, managers: &Managers) {
     let interval = probing::round_interval(cx);
     let mut round = Periodic(Instant::now());
+    let mut backoff = 1;
     let mut last_miss: Option<Instant> = None;
     // Starting at this host's ID keeps the hosts from all asking the same one at once.
     let mut cursor = cx.this_host.id.clone();
@@ -78,10 +81,14 @@ pub(crate) fn run_lookups(cx: &Context, managers: &Managers) {
         look_up(cx, managers, requests.hosts, false);
         if requests.has_changes || is_new_miss {
             look_up(cx, managers, other_hosts(cx), requests.has_changes);
-        } else if round.is_due(interval) {
+            backoff = 1;
+        } else if round.is_due(interval * backoff) {
             drop_lost_hosts(cx, managers);
+            let hosts = rotate(&hosts_to_follow(cx), &mut cursor);
+            // Each lookup costs a TLS handshake, possibly through a member that is struggling with the store.
+            backoff = if hosts.is_empty() { 1 } else { MAX_BACKOFF_ROUNDS.min(2 * backoff) };
             let has_changes = !cx.registry.lock().endpoints.deferred().is_empty();
-            look_up(cx, managers, rotate(&hosts_to_follow(cx), &mut cursor), has_changes);
+            look_up(cx, managers, hosts, has_changes);
         }
     }
 }
