@@ -2,6 +2,8 @@
 //!
 //! The kernel keeps datagrams in order of arrival, and drops everyone's once the buffer is full. The server therefore
 //! moves them to a queue per client, and has the kernel drop those of a client whose queue is full.
+//!
+//! A client is a source address. On a LAN without guards, a container can forge a neighbor's, as it can forge its ARP.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;

@@ -70,7 +70,9 @@ fn lan_devices_cannot_use_the_forwarder() {
     assert_eq!(upstream.queries("unmanaged"), 0);
 }
 
-/// The attacker asks for names in a dead zone from the addresses of many endpoints, until the server turns it away.
+/// The attacker asks for names in a dead zone until the server turns it away.
+///
+/// It also forges a neighbor's address. That one has no protection, because the attacker could also forge its ARP.
 #[test]
 fn flood_does_not_starve_other_containers() {
     let (_switch, host, _other) = lan();
@@ -80,7 +82,8 @@ fn flood_does_not_starve_other_containers() {
     fixture.create("-o parent=eth0 -o dns=true --subnet 10.8.0.0/24 good");
     fixture.create("-o parent=eth0 -o dns=true --subnet 10.9.0.0/24 evil");
     fixture.ok("run -d --net good --name far sleep 3600");
-    fixture.ok("run -d --net evil --ip 10.9.0.11 --name near sleep 3600");
+    fixture.ok("run -d --net evil --ip 10.9.0.11 --name forged sleep 3600");
+    fixture.ok("run -d --net evil --ip 10.9.0.12 --name near sleep 3600");
     until!(dig(&fixture.daemon, "far", WWW) == "203.0.113.1");
     let attacker = fixture.attach("evil", "--ip 10.9.0.66");
     attacker.run("dig", ["@169.254.53.53", WWW]).unwrap();
