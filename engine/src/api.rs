@@ -33,7 +33,7 @@ use crate::diagnosis::metrics::Gauges;
 use crate::diagnosis::test_link::TestLink;
 use crate::diagnosis::{Diagnosis, check, metrics, status, test_link};
 use crate::docker::create_network::RuntimeNetwork;
-use crate::docker::handoff::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
+use crate::docker::handoff::{JoinedLink, RuntimeEndpoint};
 use crate::docker::pool::{Pool, PoolRequest};
 use crate::docker::runtime_names::{BoundContainer, BoundNetwork};
 use crate::docker::{
@@ -368,11 +368,10 @@ impl Engine {
 
     /// Releases the addresses that this host has kept for a stopped container, because its runtime has removed it.
     ///
-    /// If `is_automatic` is set (`--rm`), its DHCP leases are kept until new containers displace them. Otherwise, it
-    /// may be recreated, so other containers get its addresses only if there are no others.
+    /// Unless it was a job with `--rm` (`is_automatic`), it may be recreated. It then keeps its DHCP leases, and other
+    /// containers get its addresses only if there are no others.
     pub fn container_removed(&self, id: &str, is_automatic: bool) {
-        self.managers.dhcp.container_removed(&self.cx, id, is_automatic);
-        kept::container_removed(&self.cx, id, is_automatic);
+        kept::container_removed(&self.cx, &self.managers, id, is_automatic);
     }
 
     /// Returns the IDs of the stopped Docker containers for which [`Self::container_removed`] is expected.
@@ -391,9 +390,18 @@ impl Engine {
         session::start(&self.cx, &self.managers, driver);
     }
 
-    /// Describes a runtime's endpoint, unless it is unknown or its interface has been seen in its container.
-    pub fn unjoined_endpoint(&self, endpoint: &str) -> Option<UnjoinedEndpoint> {
-        handoff::unjoined_endpoint(&self.cx, endpoint)
+    /// Deletes the endpoints that `container` still has on the runtime's `network`, where it is asking for a new one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an endpoint cannot be deleted.
+    pub fn delete_superseded_endpoints(&self, network: &str, container: &model::Container) -> Result<(), Error> {
+        session::delete_superseded(&self.cx, &self.managers, network, container)
+    }
+
+    /// Returns the name of the stopped container of this host that is the DHCP server of the runtime's `network`.
+    pub fn stopped_dhcp_server(&self, network: &str) -> Option<model::Name> {
+        dhcp_ipam::stopped_server(&self.cx, &self.managers, network)
     }
 
     /// Replaces the problems that only the runtime's API reveals, which checks report along with the engine's own.

@@ -97,12 +97,13 @@ fn checker_detects_missing_files_and_anchors() {
 fn assert_tested(statements: &[&str]) {
     assert!(!statements.is_empty());
     let sources: String = files(&repository(), "rs").iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+    let sources = sources.replace("test]\n    ", "test]\n").replace("test]\nasync ", "test]\n");
     for statement in statements {
         let comment = statement.split_once("<!-- tests:").and_then(|(_, rest)| rest.split_once("-->"));
         let (names, _) = comment.expect(statement);
         assert_ne!(names.trim(), "", "{statement}");
         for name in names.split_whitespace() {
-            assert!(sources.contains(&format!("#[test]\nfn {name}(")), "there is no test {name}");
+            assert!(sources.contains(&format!("test]\nfn {name}(")), "there is no test {name}");
         }
     }
 }

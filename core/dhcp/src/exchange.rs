@@ -37,6 +37,15 @@ pub enum Goal {
     Obtain(Option<Ipv4Addr>),
     /// Extend the lease on the given address (RFC 2131 section 3.2).
     Extend(Ipv4Addr),
+    /// Get the previous address of a client that starts again, or else obtain any lease (RFC 2131 section 3.2).
+    ///
+    /// A server confirms an address at once, whereas it may spend seconds on checking one before it makes an offer.
+    Confirm {
+        /// The previous address.
+        address: Ipv4Addr,
+        /// The server that leased it.
+        server: Ipv4Addr,
+    },
     /// Get a new lease for an address that is still in use. Accept another address only if a server refuses this one.
     ///
     /// Discovery alone would change the address: a server pings an address before it offers it, and the container
@@ -138,7 +147,7 @@ impl Exchange {
     /// Starts an exchange. `xid` must be random because it sets both the transaction ID and the retransmission jitter.
     pub fn new(client: LeaseClient, goal: Goal, xid: u32, started_at: Timestamp, timeout: Duration) -> Self {
         let phase = match goal {
-            Goal::Extend(address) => Phase::Requesting(address, None),
+            Goal::Extend(address) | Goal::Confirm { address, .. } => Phase::Requesting(address, None),
             Goal::Reclaim { address, server } => Phase::Requesting(address, Some(server)),
             Goal::Discover | Goal::Obtain(_) => Phase::Discovering,
         };
@@ -247,6 +256,14 @@ impl Exchange {
         }
 
         match (&self.phase, &self.goal) {
+            (Phase::Requesting(_, None), Goal::Confirm { server, .. }) => {
+                // Another server must not win by responding first, but it may have replaced the lease's own.
+                if reply.server != *server {
+                    self.timeout = self.timeout.max(now + INITIAL_RETRY_TIMEOUT + FALLBACK_DELAY);
+                    return;
+                }
+                self.enter_phase(Phase::Discovering, now);
+            }
             (Phase::Requesting(_, None), _) => self.timeout = self.timeout.min(now + NAK_GRACE),
             // Some servers reject any request that follows no offer, so this DHCPNAK is not a refusal of the address.
             (Phase::Requesting(..), Goal::Reclaim { .. }) if !self.has_offer => {
@@ -282,6 +299,12 @@ impl Exchange {
             // The server stopped responding, and would win a new discovery again if it is the fastest.
             let next = self.runner_up.take().unwrap_or(Phase::Discovering);
             self.enter_phase(next, now);
+        } else if matches!((&self.phase, &self.goal), (Phase::Requesting(_, None), Goal::Confirm { .. }))
+            && now >= self.next_send
+            && self.attempts > 0
+        {
+            // A server ignores the request if it has forgotten the lease (RFC 2131 section 4.3.2).
+            self.enter_phase(Phase::Discovering, now);
         }
 
         if self.phase != Phase::Discovering {
@@ -314,7 +337,7 @@ impl Exchange {
                 }
                 request::request(&self.client, header, *address, *server)
             }
-            (_, Goal::Obtain(Some(address)) | Goal::Reclaim { address, .. }) => {
+            (_, Goal::Obtain(Some(address)) | Goal::Confirm { address, .. } | Goal::Reclaim { address, .. }) => {
                 request::discover(&self.client, header, Some(*address))
             }
             _ => request::discover(&self.client, header, None),

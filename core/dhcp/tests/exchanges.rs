@@ -339,3 +339,27 @@ fn reply_requires_six_byte_hardware_address() {
         assert_eq!(Reply::read(&frame).is_some(), length == 6);
     }
 }
+
+#[test]
+fn returning_client_needs_one_request_unless_its_server_refuses_or_is_gone() {
+    let mut servers = [server(2), server(1)];
+    let first = leased(run(&mut servers[1..], exchange(client(1), Goal::Obtain(None))).0);
+    let confirm = || exchange(client(1), Goal::Confirm { address: first.address.addr(), server: first.server });
+
+    // The other server refuses first.
+    servers[1].received.clear();
+    assert_eq!(leased(run(&mut servers, confirm()).0).address, first.address);
+    assert_eq!(servers[1].received, [MessageType::Request]);
+
+    let identifier = servers[1].leases.keys().next().unwrap().clone();
+    servers[1].reservations.insert(identifier, Ipv4Addr::new(10, 0, 0, 77));
+    let (outcome, elapsed) = run(&mut servers[1..], confirm());
+    assert_eq!(leased(outcome).address.addr(), Ipv4Addr::new(10, 0, 0, 77));
+    assert!(elapsed < Duration::from_millis(100), "{elapsed:?}");
+
+    // A client that expects silence still waits for the offer of a server that has refused it.
+    let goal = Goal::Confirm { address: first.address.addr(), server: first.server };
+    let hurried = Exchange::new(client(1), goal, 1, START_TIME, Duration::from_millis(100));
+    assert_eq!(leased(run(&mut servers[..1], hurried).0).server, Ipv4Addr::new(10, 0, 0, 2));
+    assert_eq!(run(&mut [], confirm()).0, Outcome::TimedOut(None));
+}

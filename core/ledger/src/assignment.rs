@@ -115,9 +115,10 @@ impl Holder {
     }
 }
 
-/// Returns whether `name` was generated from an endpoint or sandbox ID.
+/// Returns whether Trunkline generated `name`, for an endpoint, a sandbox or the test container of `setup`.
 fn is_generated(name: &str) -> bool {
-    let digits = name.strip_prefix("ep-").or_else(|| name.strip_prefix("sb-"));
+    let digits =
+        ["ep-", "sb-", model::setup::CONTAINER_PREFIX].into_iter().find_map(|prefix| name.strip_prefix(prefix));
     digits.is_some_and(|digits| digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::{EndpointId, NetworkId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Holder, Keep, Place, PreviousAssignment, Record};
+use crate::{Holder, Keep, Leases, Place, PreviousAssignment, Record};
 
 /// Something that happened to an address.
 #[derive(Debug, Clone)]
@@ -46,6 +46,10 @@ pub enum Input {
         /// Whether the container was to be removed when it exits (`--rm`), as jobs are.
         is_automatic: bool,
     },
+    /// The leases that are kept on this unused address are in another client's way.
+    ReleaseLeases(String),
+    /// The server has given this address to another client, or another address to the client of its kept leases.
+    LeasesLost(String),
     /// The network was removed, or no longer allows reservations. Its containers are still remembered.
     EndReservations(NetworkId),
     /// The store says that a container has had the address, possibly on another host.
@@ -87,8 +91,8 @@ pub struct Stop {
     pub keep: Keep,
     /// The name by which a successor of its network is recognized. See [`crate::Ledger::predecessors`].
     pub network_name: String,
-    /// Whether a DHCP server chose the address.
-    pub is_leased: bool,
+    /// The container's leases, if a DHCP server chose this address.
+    pub leases: Option<Leases>,
 }
 
 /// Work for the caller. After a failure, the address stays [due](crate::Ledger::due).
@@ -102,6 +106,8 @@ pub enum Effect {
     Delete(String, u64),
     /// Clear the claim's recall if it is at this revision, and report what is [`Input::Observed`].
     Refuse(String, u64),
+    /// Return the leases on this address to their servers, unless their client is asking for them again.
+    ReleaseLeases(Place, Box<Leases>),
     /// Tell the allocator that the address has neither an endpoint nor an offer anymore.
     Vacate(Place),
     /// Tell the allocator when to suggest this unused address.

@@ -10,11 +10,14 @@
 //! 1. Give up the proof before the claim.
 //! 2. Delete a claim only at its known revision.
 //! 3. Adopt a claim only by writing it, which defeats any deletion that is still on its way.
+//!
+//! The ledger also keeps the [`Leases`] of containers that are not running, and decides when they are released.
 
 #![forbid(unsafe_code)]
 
 mod assignment;
 mod input;
+mod lease;
 mod machine;
 mod memory;
 mod ownership;
@@ -25,6 +28,7 @@ mod tenancy;
 
 pub use assignment::{Holder, PreviousAssignment};
 pub use input::{Effect, Input, OwnClaim, Proof, Recall, Stop, Ticket};
+pub use lease::Leases;
 pub use machine::Ledger;
 pub use memory::{MARGIN, MAX_REMEMBERED};
 pub use ranking::{Pool, Reach};

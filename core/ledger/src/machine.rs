@@ -44,6 +44,8 @@ impl Ledger {
             }),
             Input::Demote(key, keep) => self.revise(&key, |tenancy| tenancy.demote(keep)),
             Input::Removed { instance, keep, is_automatic } => self.remove_container(&instance, keep, is_automatic),
+            Input::ReleaseLeases(key) => self.update(&key, Self::release_leases),
+            Input::LeasesLost(key) => self.update(&key, |_, slot| drop(slot.take_leases())),
             Input::EndReservations(network) => self.end_reservations(&network),
             Input::Hint(place, assignment) => self.add_hint(place, *assignment),
             Input::Erase(key, holder) => self.erase(&key, |old| old.assignment.holder.is_same_container(&holder)),
@@ -133,6 +135,13 @@ impl Ledger {
         let was_idle = slot.is_idle();
         change(self, &mut slot);
 
+        if slot.user.is_none()
+            && slot.kept_leases().is_none()
+            && let Some(ended) = slot.leases.take()
+        {
+            self.effects.push(Effect::ReleaseLeases(slot.place.clone(), Box::new(ended.leases)));
+        }
+
         let is_vacated = slot.is_idle() && !was_idle;
         if is_vacated {
             self.effects.push(Effect::Vacate(slot.place.clone()));
@@ -171,13 +180,14 @@ impl Ledger {
         });
     }
 
-    fn load_record(&mut self, Record { place, is_held, tenancies, peak }: Record) {
+    fn load_record(&mut self, Record { place, is_held, tenancies, peak, leases }: Record) {
         self.sequence = tenancies.iter().map(|tenancy| tenancy.sequence).fold(self.sequence, u64::max);
         let known_peak = &mut self.table.usage(&place).peak[table::family(&place)];
         *known_peak = peak.max(*known_peak);
 
         self.hand_over(place, |slot| {
             slot.tenancies = tenancies;
+            slot.leases = leases;
             slot.is_held = is_held;
             slot.may_have_record = is_held;
         });
@@ -214,6 +224,14 @@ impl Ledger {
         }
     }
 
+    fn release_leases(&mut self, slot: &mut Slot) {
+        if slot.user.is_none()
+            && let Some(leases) = slot.take_leases()
+        {
+            self.effects.push(Effect::ReleaseLeases(slot.place.clone(), Box::new(leases)));
+        }
+    }
+
     fn flush(&mut self, slot: &mut Slot) {
         if slot.needs_release() {
             self.release(slot);
@@ -225,6 +243,10 @@ impl Ledger {
     }
 
     fn release(&mut self, slot: &mut Slot) {
+        // The other host may have the same lease, because a container takes its client identifier along when it moves.
+        if slot.is_recalled() {
+            slot.leases = None;
+        }
         slot.let_go();
         slot.tenancies.retain(|tenancy| tenancy.assignment.holder.is_recognizable());
         slot.is_unsaved = false;

@@ -65,6 +65,10 @@ impl Ledger {
         self.update(&place.key, |ledger, slot| {
             if slot.tenancies.iter().all(|known| is_news(&hint, known)) {
                 slot.add_tenancy(Tenancy::from_hint(place.network, hint, ledger.sequence));
+                // If that has replaced their tenancy, the leases have moved to the other host with their container.
+                if slot.user.is_none() && slot.kept_leases().is_none() {
+                    slot.take_leases();
+                }
             }
         });
     }

@@ -9,8 +9,9 @@ impl Ledger {
     /// Records the use of `slot` that ends with `stop`.
     pub(crate) fn end_tenancy(&mut self, slot: &mut Slot, mut stop: Stop, is_online: bool) {
         assume_identity(slot, &mut stop);
-        let Stop { mut assignment, instance, keep, network_name, is_leased } = stop;
-        assignment.is_service |= slot.is_inherited || slot.tenancy_of(&assignment.holder).is_some();
+        let Stop { mut assignment, instance, keep, network_name, leases } = stop;
+        let has_returned = slot.is_inherited || slot.tenancy_of(&assignment.holder).is_some();
+        assignment.is_service |= has_returned;
 
         let mut new = Tenancy {
             assignment,
@@ -21,6 +22,7 @@ impl Ledger {
             is_expected: false,
             is_lent: false,
             is_stopgap: false,
+            has_returned,
             run_seconds: self.now.saturating_sub(slot.since).as_secs(),
             sequence: self.sequence,
             is_hint: false,
@@ -31,7 +33,7 @@ impl Ledger {
             new.is_expected = new.purpose() != Class::Job;
         }
 
-        let is_dictated = is_leased || new.assignment.fixed;
+        let is_dictated = leases.is_some() || new.assignment.fixed;
         let is_owner = slot.is_owned_by(&new.assignment.holder);
         let is_on_loan = slot.tenancies.iter().any(|old| old.is_lent);
         for old in &mut slot.tenancies {
@@ -41,6 +43,9 @@ impl Ledger {
             if !old.is_lent {
                 old.demote(Keep::No);
             }
+        }
+        if let Some(leases) = leases {
+            self.keep_leases(slot, &new, leases);
         }
         // The mark is saved with the stop, whereas a crash can bring the forgotten addresses back.
         new.is_stopgap = self.forget_earlier_addresses(slot, &new);

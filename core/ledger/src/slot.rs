@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::{EndpointId, NetworkId};
 use serde::{Deserialize, Serialize};
 
+use crate::lease::KeptLeases;
 use crate::tenancy::Class;
 use crate::{Holder, Keep, OwnClaim, Proof, Rank, Recall, Tenancy, Ticket};
 
@@ -33,6 +34,15 @@ pub struct Record {
     pub(crate) tenancies: Vec<Tenancy>,
     /// The most addresses of this network and family that the host has used at once.
     pub(crate) peak: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) leases: Option<KeptLeases>,
+}
+
+impl Record {
+    /// Returns whether the record has no lease, or one on its own address.
+    pub fn is_consistent(&self) -> bool {
+        self.leases.as_ref().is_none_or(|kept| self.place.address == kept.leases.v4.address.addr())
+    }
 }
 
 /// A stage in the life of an address. `design/addresses.md` draws the transitions.
@@ -72,6 +82,8 @@ pub struct Slot {
     pub offer: Option<Offer>,
     /// The completed uses, at most one for each container. The latest one is last.
     pub(crate) tenancies: Vec<Tenancy>,
+    /// The DHCP leases of one of those uses.
+    pub(crate) leases: Option<KeptLeases>,
     /// Whether the claim is certain to be this host's, so that the address can be used without the store.
     pub is_held: bool,
     /// The latest revision of the store at which the claim's state is known.
@@ -96,6 +108,7 @@ impl Slot {
             user: None,
             offer: None,
             tenancies: Vec::new(),
+            leases: None,
             is_held: false,
             as_of: 0,
             since: now,
@@ -181,7 +194,9 @@ impl Slot {
         self.tenancies.retain(|old| !old.assignment.holder.is_same_container(&new.assignment.holder));
 
         // Among equals, the earliest stays, so that no series of jobs can erase what preceded it.
-        let weakest = self.tenancies.iter().enumerate().rev().min_by_key(|(_, old)| (old.is_lent, old.merit()));
+        let leaseholder = self.leases.as_ref().map(|kept| kept.tenancy);
+        let others = self.tenancies.iter().enumerate().filter(|(_, old)| Some(old.sequence) != leaseholder);
+        let weakest = others.rev().min_by_key(|(_, old)| (old.is_lent, old.merit()));
         if self.tenancies.len() >= MAX_TENANCIES
             && let Some((index, _)) = weakest
         {
@@ -208,7 +223,8 @@ impl Slot {
 
     pub(crate) fn record(&self, peak: usize) -> Record {
         let tenancies = self.tenancies.iter().filter(|tenancy| !tenancy.is_hint).cloned().collect();
-        Record { place: self.place.clone(), is_held: self.is_held, tenancies, peak }
+        let leases = if self.kept_leases().is_some() { self.leases.clone() } else { None };
+        Record { place: self.place.clone(), is_held: self.is_held, tenancies, peak, leases }
     }
 
     /// Classifies the running container, as far as that is possible before it stops.

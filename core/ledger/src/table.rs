@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{EndpointId, NetworkId};
+use model::{EndpointId, MacAddr, NetworkId};
 
 use crate::{Place, Slot};
 
@@ -34,6 +34,10 @@ pub(crate) struct Table {
     pub(crate) names: BTreeMap<String, BTreeSet<NetworkId>>,
     pub(crate) networks: BTreeMap<NetworkId, Usage>,
     pub(crate) by_user: BTreeSet<(EndpointId, String)>,
+    /// The most entries that `by_user` has had.
+    pub(crate) peak: usize,
+    /// The addresses that have leases, by their client identifiers.
+    pub(crate) by_client: BTreeSet<(MacAddr, String)>,
     pub(crate) due: BTreeSet<String>,
 }
 
@@ -41,6 +45,9 @@ impl Table {
     pub(crate) fn take(&mut self, key: &str) -> Option<Box<Slot>> {
         let (key, slot) = self.slots.remove_entry(key).or_else(|| self.remembered.remove_entry(key))?;
         self.due.remove(&key);
+        if let Some(kept) = &slot.leases {
+            self.by_client.remove(&(kept.leases.v4.client.id, key.clone()));
+        }
         for tenancy in &slot.tenancies {
             if let Some(usage) = self.networks.get_mut(&tenancy.network) {
                 usage.used.remove(&key);
@@ -62,6 +69,9 @@ impl Table {
         if slot.is_due() {
             self.due.insert(key.clone());
         }
+        if let Some(kept) = &slot.leases {
+            self.by_client.insert((kept.leases.v4.client.id, key.clone()));
+        }
         for tenancy in &slot.tenancies {
             self.networks.entry(tenancy.network.clone()).or_default().used.insert(key.clone());
             if !tenancy.is_hint {
@@ -79,6 +89,7 @@ impl Table {
             usage.running[family] += 1;
             usage.peak[family] = usage.peak[family].max(usage.running[family]);
             self.by_user.insert((user.clone(), key.clone()));
+            self.peak = self.peak.max(self.by_user.len());
         } else {
             usage.unattached.insert(key.clone());
         }

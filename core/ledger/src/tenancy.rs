@@ -72,6 +72,8 @@ pub struct Tenancy {
     pub(crate) is_lent: bool,
     /// Whether the container used this address only because its own was unavailable.
     pub(crate) is_stopgap: bool,
+    /// Whether the container had used the address before, or still had it when the daemon started.
+    pub(crate) has_returned: bool,
     pub(crate) run_seconds: u64,
     /// Orders the stops on this host without a clock.
     pub(crate) sequence: u64,
@@ -92,6 +94,7 @@ impl Tenancy {
             is_expected: false,
             is_lent: false,
             is_stopgap: false,
+            has_returned: false,
             sequence,
             is_hint: true,
         };
@@ -138,6 +141,12 @@ impl Tenancy {
             return Class::Service;
         }
         Class::of_single_run(self.run_seconds)
+    }
+
+    /// Returns how long the container has been in use. One that has returned counts as a service, however its last
+    /// run ended.
+    pub(crate) fn lifetime_seconds(&self) -> u64 {
+        if self.has_returned { self.run_seconds.max(SERVICE_SECONDS) } else { self.run_seconds }
     }
 
     pub(crate) fn class(&self) -> Class {

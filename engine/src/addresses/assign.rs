@@ -7,7 +7,7 @@ use ledger::Offer;
 use model::{EndpointInterface, MacAddr, MacPolicy, Network};
 
 use crate::Error;
-use crate::addresses::{allocate, docker_assignments, previous, slots};
+use crate::addresses::{allocate, previous, slots};
 use crate::endpoints::request;
 use crate::endpoints::request::EndpointRequest;
 use crate::error::outage::Outage;
@@ -83,8 +83,8 @@ fn allocate(
     random: [u8; 6],
 ) -> Result<(EndpointInterface, Allocation), Error> {
     let requested = request.addresses();
-    let previous = previous::restorable_assignment(registry, network, request).cloned();
-    let interface = allocate::claim(registry, network, request, previous.as_ref(), random)?;
+    let previous = request.previous.restorable(registry, network, request);
+    let interface = allocate::claim(registry, network, request, previous, random)?;
 
     // The container's previous namespace may still hold the addresses.
     let is_replaceable = requested.is_empty() && request.mac.is_none() && previous.is_none();
@@ -139,10 +139,7 @@ fn mac_for_assigned(
     }
 
     let first = assigned.addresses().next().map(|address| address.addr());
-    let previous =
-        docker_assignments::docker_assignment(registry, network, &request.candidates, 0, request.reach, |old| {
-            old.addresses.first().copied() == first
-        })?;
+    let previous = request.previous.iter().find(|old| old.addresses.first().copied() == first)?;
     // An earlier network of the same name may have had another `mac` option.
     previous::previous_mac(registry, network, previous).filter(|mac| Some(*mac) != derived)
 }

@@ -6,10 +6,11 @@
 
 use std::cmp::Reverse;
 
-use ledger::{Holder, PreviousAssignment, Reach};
+use ledger::{Holder, PreviousAssignment};
 use model::{Container, Network, Runtime};
 
 use crate::addresses::{choice, slots};
+use crate::endpoints::request::EndpointRequest;
 use crate::registry::Registry;
 
 /// Returns whether `container` is one of the `candidates`. Its ID identifies a container that was renamed.
@@ -34,61 +35,41 @@ pub(crate) fn docker_assignments<'a>(
     all.filter(move |(old, _)| is_local_docker(registry, old))
 }
 
-/// Returns the assignment that most likely belongs to the container, among those that `is_usable` accepts.
-pub(crate) fn docker_assignment<'a>(
+/// Returns the assignments that may belong to the container of `request`, the most likely one first.
+pub(super) fn ranked<'a>(
     registry: &'a Registry,
     network: &Network,
-    candidates: &[Container],
-    fingerprint: u32,
-    reach: Reach,
-    is_usable: impl Fn(&PreviousAssignment) -> bool,
-) -> Option<&'a PreviousAssignment> {
-    let own = best_assignment(registry, network, candidates, fingerprint, reach, |old| {
-        (candidates.is_empty() || is_candidate(candidates, &old.holder.container)) && is_usable(old)
-    });
-    if own.is_some() {
-        return own;
-    }
-
-    // A container that started concurrently may have received this container's address, and left its own.
-    let had_dynamic_address = docker_assignments(registry, network)
-        .any(|(old, holder)| !old.fixed && is_candidate(candidates, &holder.container));
-    if !had_dynamic_address {
-        return None;
-    }
-    let running: Vec<Container> =
-        registry.endpoints.on(&network.id).iter().map(|endpoint| endpoint.container.clone()).collect();
-    best_assignment(registry, network, candidates, fingerprint, reach, |old| {
-        is_candidate(&running, &old.holder.container) && is_usable(old)
-    })
-}
-
-/// Ranks the assignments that `is_match` accepts, and returns the best one.
-fn best_assignment<'a>(
-    registry: &'a Registry,
-    network: &Network,
-    candidates: &[Container],
-    fingerprint: u32,
-    reach: Reach,
-    is_match: impl Fn(&PreviousAssignment) -> bool,
-) -> Option<&'a PreviousAssignment> {
+    request: &EndpointRequest,
+) -> Vec<&'a PreviousAssignment> {
+    let candidates = &request.candidates;
     let all: Vec<_> =
         choice::assignments(registry, network).filter(|(old, _)| is_local_docker(registry, old)).collect();
     let last_start = all.iter().filter(|(old, _)| !old.fixed).map(|(old, _)| old.created).max();
+    let (mut own, mut others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|(old, _)| candidates.is_empty() || is_candidate(candidates, &old.holder.container));
 
-    let (best, _) = all.into_iter().filter(|(old, _)| is_match(old)).min_by_key(|&(old, recency)| {
-        let has_other_fingerprint = fingerprint != 0 && old.holder.fingerprint != fingerprint;
+    // A container that started concurrently may have received this container's address, and left its own.
+    let mut running = Vec::new();
+    if own.iter().any(|(old, _)| !old.fixed) {
+        running.extend(registry.endpoints.on(&network.id).iter().map(|endpoint| endpoint.container.clone()));
+    }
+    others.retain(|(old, _)| is_candidate(&running, &old.holder.container));
+
+    let order = |&(old, recency): &(&'a PreviousAssignment, Option<u64>)| {
+        let has_other_fingerprint = request.fingerprint != 0 && old.holder.fingerprint != request.fingerprint;
         // At boot, Docker starts only the containers that were running last.
         let is_outdated = candidates.is_empty() && Some(old.released) < last_start;
         let last_stop = if candidates.len() == 1 {
             (recency, Some(old.released))
         } else {
-            (if reach.is_offline { recency } else { None }, None)
+            (if request.reach.is_offline { recency } else { None }, None)
         };
         let is_started = is_partly_offered(registry, network, old);
         (!is_started, has_other_fingerprint, recency.is_none(), is_outdated, Reverse(last_stop), &old.addresses)
-    })?;
-    Some(best)
+    };
+    own.sort_by_cached_key(order);
+    others.sort_by_cached_key(order);
+    own.into_iter().chain(others).map(|(old, _)| old).collect()
 }
 
 /// Returns whether Docker has asked for one of the addresses. It requests IPv4 and IPv6 addresses separately.

@@ -1,15 +1,17 @@
 //! Decides which IP addresses a container gets, and keeps the ledger, the allocator and the stores in step. Start with
 //! [`assign`].
 //!
-//! The [`ledger`] is the only memory that any decision reads. An attach calls [`reuse::prepare`], which performs the
-//! I/O that makes the container's previous addresses usable, and then asks [`assign::assign`] under the registry lock.
-//! Docker asks earlier, through [`offer`]. A detach calls [`removal::remove_endpoint`].
+//! The [`ledger`] is the only memory that any decision reads. An attach asks it once what the container had
+//! ([`previous::Previous`]). [`reuse::prepare`] performs the I/O that makes those addresses usable, and
+//! [`assign::assign`] then decides under the registry lock. Docker asks earlier, through [`offer`]. A detach calls
+//! [`removal::remove_endpoint`].
 //!
 //! The store grants an address to a host through a *claim* ([`claim_record`]). [`slots`] turns the stores' records into
 //! the ledger's inputs, [`claims`] performs its effects, and [`claim_audit`] finds claims that are missing or orphaned.
 //! When a pool is exhausted, [`shortage`] looks further, and [`recall`] asks other hosts for what they keep.
 //!
-//! [`state`] has the allocator and its pools. Addresses from a DHCP server belong to [`crate::managers::dhcp`].
+//! [`state`] has the allocator and its pools. [`crate::managers::dhcp`] obtains and renews leases, and hands them to
+//! the ledger when their containers stop.
 
 pub(crate) mod allocate;
 pub(crate) mod assign;

@@ -10,6 +10,7 @@ use ledger::{Input, Offer, Place, Reach};
 use model::{Container, Endpoint, EndpointId, ErrorCode, Network, NetworkId, Owner, Runtime};
 use store::Txn;
 
+use crate::addresses::previous::Previous;
 use crate::addresses::shortage::Shortage;
 use crate::addresses::{allocate, choice, claims, docker_assignments, failover, previous, recall, reuse, slots};
 use crate::context::Context;
@@ -115,7 +116,7 @@ fn try_offer(
     shortage: &Shortage,
 ) -> Result<Option<IpNet>, Error> {
     let network = cx.registry.lock().network(id.as_str())?.clone();
-    prepare(cx, managers, &network, request, candidates)?;
+    let container = prepare(cx, managers, &network, request, candidates, shortage)?;
 
     let outage = cx.records.outage();
     let reach = shortage.reach(outage.is_some());
@@ -127,7 +128,7 @@ fn try_offer(
             (address, Offer::Static)
         }
         AddressRequest::In(subnet) => {
-            let chosen = choose(&registry, &network, subnet, candidates, reach);
+            let chosen = choose(&registry, &network, subnet, &container, reach);
             (chosen.map_err(|error| error.during(outage, &network))?, Offer::Dynamic)
         }
     };
@@ -146,14 +147,16 @@ fn try_offer(
     Ok(network.subnet_of(address).and_then(|subnet| IpNet::new(address, subnet.prefix.prefix_len()).ok()))
 }
 
-/// Frees the address that the request is likely to get, and probes the LAN for it.
+/// Frees the address that the request is likely to get, and probes the LAN for it. Returns what is known about the
+/// container.
 fn prepare(
     cx: &Context,
     managers: &Managers,
     network: &Network,
     request: AddressRequest,
     candidates: &[Container],
-) -> Result<(), Error> {
+    shortage: &Shortage,
+) -> Result<EndpointRequest, Error> {
     let name = if let [container] = candidates { container.name.as_ref() } else { None };
     teardown::finish_failed(cx, managers, network, name)?;
 
@@ -165,32 +168,34 @@ fn prepare(
         managers.probe.probe_vacant_addresses(cx, network, &requested)?;
     }
 
+    let owner = Owner { runtime: Runtime::Docker, container: String::new(), ifname: String::new() };
+    let mut container = EndpointRequest {
+        owner: Some(owner),
+        candidates: candidates.to_vec(),
+        reach: shortage.reach(cx.records.outage().is_some()),
+        ..EndpointRequest::default()
+    };
     match request {
         AddressRequest::Address(address) => {
             recall::recall_addresses(cx, network, &requested)?;
             // The address may still belong to a container that exited without the daemon being notified.
             let holders = cx.registry.lock().holders(network, address);
             detach::detach_stale(cx, managers, holders)?;
-            managers.probe.ensure_addresses_unused(cx, network, &requested)
+            managers.probe.ensure_addresses_unused(cx, network, &requested)?;
         }
         AddressRequest::In(subnet) => {
             detach::detach_stale(cx, managers, endpoints_of(cx, candidates))?;
+            container.previous = Previous::of(&cx.registry.lock(), network, &container);
             if !candidates.is_empty() {
-                let owner = Owner { runtime: Runtime::Docker, container: String::new(), ifname: String::new() };
-                let request = EndpointRequest {
-                    owner: Some(owner),
-                    candidates: candidates.to_vec(),
-                    ..EndpointRequest::default()
-                };
-                reuse::recall_previous_addresses(cx, network, &request);
+                reuse::recall_previous_addresses(cx, network, &container);
             }
             managers.probe.probe_next(cx, network)?;
-            let likely = choose(&cx.registry.lock(), network, subnet, candidates, Reach::default());
+            let likely = choose(&cx.registry.lock(), network, subnet, &container, Reach::default());
             let unprobed = managers.probe.filter_unprobed(network, Vec::from_iter(likely));
             managers.probe.exclude_used_addresses(cx, network, &unprobed);
-            Ok(())
         }
     }
+    Ok(container)
 }
 
 /// Returns the endpoints that have the name of one of the `candidates`.
@@ -204,13 +209,14 @@ fn choose(
     registry: &Registry,
     network: &Network,
     subnet: IpNet,
-    candidates: &[Container],
+    container: &EndpointRequest,
     reach: Reach,
 ) -> Result<IpAddr, Error> {
-    let previous = docker_assignments::docker_assignment(registry, network, candidates, 0, reach, |old| {
+    let is_identified = container.candidates.len() == 1;
+    let previous = container.previous.iter().find(|old| {
         // A static address must not go to another container. Its assignment can also have a dynamic address of the
         // other family, which is restored once the sole candidate or a request for the static address identifies it.
-        if old.fixed && candidates.len() != 1 && !docker_assignments::is_partly_offered(registry, network, old) {
+        if old.fixed && !is_identified && !docker_assignments::is_partly_offered(registry, network, old) {
             return false;
         }
         let mut inside = old.addresses.iter().filter(|address| subnet.contains(*address));

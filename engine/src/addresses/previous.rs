@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ledger::PreviousAssignment;
+use ledger::{Holder, PreviousAssignment};
 use model::{Endpoint, MacAddr, Network, Runtime};
 
 use crate::Error;
@@ -10,6 +10,73 @@ use crate::addresses::{choice, docker_assignments};
 use crate::endpoints::request;
 use crate::endpoints::request::EndpointRequest;
 use crate::registry::Registry;
+
+/// What a container had before, best first. An attach looks this up once, and each of its stages uses the first
+/// assignment that suits it.
+///
+/// A container can have several, from other hosts, interfaces or replicas. If Docker has not said which container is
+/// starting, the list has those of all candidates.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Previous(Vec<PreviousAssignment>);
+
+impl Previous {
+    /// Looks up the container of `request` on `network`, and on earlier networks of the same name.
+    pub(crate) fn of(registry: &Registry, network: &Network, request: &EndpointRequest) -> Self {
+        let holder = request.holder();
+        let mut found = if holder.runtime == Some(Runtime::Docker) {
+            docker_assignments::ranked(registry, network, request)
+        } else {
+            ranked(registry, network, &holder)
+        };
+
+        // The ledger has an assignment once for each of its addresses.
+        found.dedup();
+        Self(found.into_iter().cloned().collect())
+    }
+
+    /// Returns all assignments.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &PreviousAssignment> {
+        self.0.iter()
+    }
+
+    /// Returns the assignments that a dynamic request may get. A guess must not yield another's static address.
+    pub(crate) fn dynamic(&self) -> impl Iterator<Item = &PreviousAssignment> {
+        self.iter().filter(|old| !old.fixed || old.holder.runtime != Some(Runtime::Docker))
+    }
+
+    /// Returns the best assignment of which `request` can get addresses back at this moment.
+    pub(crate) fn restorable(
+        &self,
+        registry: &Registry,
+        network: &Network,
+        request: &EndpointRequest,
+    ) -> Option<&PreviousAssignment> {
+        let requested = request.addresses();
+        self.dynamic().find(|old| {
+            let mut unleased = old.addresses.iter().filter(|address| !is_leased(network, **address));
+            old.addresses.is_empty()
+                || old.addresses.iter().any(|address| requested.contains(address))
+                || unleased.any(|address| choice::may_return(registry, network, old, *address, request.reach))
+        })
+    }
+}
+
+/// Returns the assignments of a container whose runtime has named it, best first.
+fn ranked<'a>(registry: &'a Registry, network: &Network, holder: &Holder) -> Vec<&'a PreviousAssignment> {
+    if holder.container.name.is_none() {
+        return Vec::new();
+    }
+
+    let local_host = registry.this_host.as_ref().map(|(id, _)| id);
+    let mut own: Vec<_> =
+        choice::assignments(registry, network).filter(|(old, _)| old.holder.is_same(holder)).collect();
+    own.sort_by_key(|(old, recency)| {
+        let is_same_container = old.holder.container.id.is_some() && old.holder.container.id == holder.container.id;
+        let is_local = old.holder.host.as_ref() == local_host;
+        (is_same_container, is_local, old.holder.ifname == holder.ifname, *recency, old.released)
+    });
+    own.into_iter().rev().map(|(old, _)| old).collect()
+}
 
 /// Fails if a rootless endpoint has the static address of a stopped container that is not its user's.
 pub(crate) fn reject_foreign_addresses(
@@ -30,52 +97,6 @@ pub(crate) fn reject_foreign_addresses(
 /// Returns whether a DHCP server assigns `address`.
 pub(crate) fn is_leased(network: &Network, address: IpAddr) -> bool {
     network.settings.dhcp && address.is_ipv4()
-}
-
-/// Returns the best previous assignment of the requested endpoint among those that `is_usable` accepts.
-pub(crate) fn previous_assignment<'a>(
-    registry: &'a Registry,
-    network: &Network,
-    request: &EndpointRequest,
-    is_usable: impl Fn(&PreviousAssignment) -> bool,
-) -> Option<&'a PreviousAssignment> {
-    let holder = request.holder();
-    if holder.runtime == Some(Runtime::Docker) {
-        let is_usable = |assignment: &PreviousAssignment| !assignment.fixed && is_usable(assignment);
-        return docker_assignments::docker_assignment(
-            registry,
-            network,
-            &request.candidates,
-            request.fingerprint,
-            request.reach,
-            is_usable,
-        );
-    }
-    holder.container.name.as_ref()?;
-    let local_host = registry.this_host.as_ref().map(|(id, _)| id);
-    let usable =
-        choice::assignments(registry, network).filter(|(old, _)| old.holder.is_same(&holder) && is_usable(old));
-    let (best, _) = usable.max_by_key(|(old, recency)| {
-        let is_same_container = old.holder.container.id.is_some() && old.holder.container.id == holder.container.id;
-        let is_local = old.holder.host.as_ref() == local_host;
-        (is_same_container, is_local, old.holder.ifname == holder.ifname, *recency, old.released)
-    })?;
-    Some(best)
-}
-
-/// Returns the previous assignment of which the requested endpoint can get addresses back.
-pub(crate) fn restorable_assignment<'a>(
-    registry: &'a Registry,
-    network: &Network,
-    request: &EndpointRequest,
-) -> Option<&'a PreviousAssignment> {
-    let requested = request.addresses();
-    previous_assignment(registry, network, request, |old| {
-        let mut unleased = old.addresses.iter().filter(|address| !is_leased(network, **address));
-        old.addresses.is_empty()
-            || old.addresses.iter().any(|address| requested.contains(address))
-            || unleased.any(|address| choice::may_return(registry, network, old, *address, request.reach))
-    })
 }
 
 /// Returns the assignment's MAC address if an endpoint may use it.

@@ -1,12 +1,12 @@
 //! Removes an endpoint from the stores and the registry, and hands its addresses back to the ledger.
 
-use ledger::{Input, Keep, PreviousAssignment, Stop};
+use ledger::{Input, Keep, Leases, PreviousAssignment, Stop};
 use model::{Endpoint, EndpointId, Network};
 use store::Pending;
 
 use crate::addresses::claims::Work;
 use crate::addresses::hint_record::Departure;
-use crate::addresses::{choice, claims, hint_record, hints, previous, slots};
+use crate::addresses::{choice, claims, hint_record, hints, slots};
 use crate::cluster::records::obsolete;
 use crate::context::{Context, system};
 use crate::docker::runtime_networks;
@@ -15,12 +15,14 @@ use crate::schema::access;
 use crate::{Error, schema};
 
 /// Removes `endpoint`, whose addresses stay in use until `unlink` has deleted its interfaces. `has_run` is false after
-/// a failed attach, which must not replace what is known about the previous user of the addresses.
+/// a failed attach, which must not replace what is known about the previous user of the addresses. Otherwise, the
+/// ledger takes over its `leases`.
 pub(crate) fn remove_endpoint(
     cx: &Context,
     network: &Network,
     endpoint: &Endpoint,
     has_run: bool,
+    leases: Option<Leases>,
     unlink: &dyn Fn() -> Result<(), Error>,
 ) -> Result<(), Error> {
     // On a standalone host, the ledger alone protects the addresses, so the commit can overlap with the kernel's work.
@@ -31,13 +33,13 @@ pub(crate) fn remove_endpoint(
 
     let is_online = cx.records.outage().is_none();
     let mut registry = cx.registry.lock();
-    let stop = has_run.then(|| describe_stop(&registry, network, endpoint));
+    let stop = has_run.then(|| describe_stop(&registry, network, endpoint, leases));
     let mut departure = None;
     if let Some(stop) = &stop {
         let hint = hints::departure(&registry, network, endpoint, stop.assignment.released);
         departure = hint.map(|hint| Departure { assignment: stop.assignment.clone(), ..hint });
     }
-    let mut work = stop_addresses(&mut registry, network, &endpoint.id, stop.as_ref(), is_online);
+    let mut work = stop_addresses(&mut registry, &endpoint.id, stop.as_ref(), is_online);
     drop(registry);
 
     if let Some(key) = cx.records.local_copy_key(endpoint) {
@@ -74,20 +76,16 @@ pub(crate) fn remove_endpoint(
     Ok(())
 }
 
-fn stop_addresses(
-    registry: &mut Registry,
-    network: &Network,
-    id: &EndpointId,
-    stop: Option<&Stop>,
-    is_online: bool,
-) -> Work {
+fn stop_addresses(registry: &mut Registry, id: &EndpointId, stop: Option<&Stop>, is_online: bool) -> Work {
     let mut work = Work::default();
     for key in registry.claims_of(id) {
         // An interrupted change of a DHCP lease leaves an address that is not in the endpoint's record.
         let address = schema::parse_claim(&key);
         let stop = stop.filter(|stop| address.is_some_and(|address| stop.assignment.addresses.contains(&address)));
-        let is_leased = address.is_some_and(|address| previous::is_leased(network, address));
-        let stop = stop.map(|stop| Box::new(Stop { is_leased, ..stop.clone() }));
+        let mut stop = stop.cloned().map(Box::new);
+        if let Some(stop) = &mut stop {
+            stop.leases.take_if(|leases| address != Some(leases.v4.address.addr().into()));
+        }
         work.add(registry, Input::Stopping { key, stop, is_online });
     }
 
@@ -130,7 +128,7 @@ fn await_deletion(
     Ok(())
 }
 
-fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint) -> Stop {
+fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint, leases: Option<Leases>) -> Stop {
     let mut assignment = PreviousAssignment::of(endpoint, system::now());
     let sandbox = endpoint.attachment.sandbox.as_ref().map(ToString::to_string);
     let is_container = endpoint.owner.is_some() || sandbox.is_some();
@@ -151,5 +149,5 @@ fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint) ->
     let handoff = registry.runtimes.handoffs.get(&endpoint.id);
     let name = handoff.and_then(|handoff| runtime_networks::name_in_docker(registry, &handoff.network, network));
     let network_name = choice::lineage_name(network, name.as_ref().unwrap_or(&network.name).as_str());
-    Stop { assignment, instance, keep, network_name, is_leased: false }
+    Stop { assignment, instance, keep, network_name, leases }
 }

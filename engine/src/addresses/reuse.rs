@@ -1,15 +1,14 @@
-//! Performs the I/O that lets a container have its previous addresses and DHCP identity back.
+//! Performs the I/O that lets a container have its previous addresses back.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ledger::{Holder, Input, PreviousAssignment, Rank, Recall};
-use model::{Endpoint, HostId, MacAddr, Network, Runtime};
+use ledger::{Holder, Input, PreviousAssignment, Recall};
+use model::{Endpoint, Network, Runtime};
 
+use crate::addresses::previous::Previous;
 use crate::addresses::{choice, claims, hints, previous, recall};
 use crate::context::{Context, system};
-use crate::endpoints::request;
 use crate::endpoints::request::EndpointRequest;
 use crate::interfaces::links::ADDRESS_IN_USE;
 use crate::managers::set::Managers;
@@ -54,7 +53,8 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
         let registry = cx.registry.lock();
         let is_detaching = replicas.iter().any(|id| registry.endpoints.is_changing(id));
         let timeout = if is_detaching { DETACH_TIMEOUT } else { DETACH_START_TIMEOUT };
-        if started.elapsed() >= timeout || previous::restorable_assignment(&registry, &network, request).is_some() {
+        let previous = Previous::of(&registry, &network, request);
+        if started.elapsed() >= timeout || previous.restorable(&registry, &network, request).is_some() {
             return;
         }
         drop(registry);
@@ -62,40 +62,18 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
     }
 }
 
-/// What a container may need back.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Needs {
-    /// Dynamic addresses, because its runtime has not assigned any.
-    pub(crate) addresses: bool,
-    /// A DHCP identity, because it has neither a MAC address nor a lease yet.
-    pub(crate) identity: bool,
-}
-
-/// Gets back from other hosts what the container of `request` had before, and probes the LAN for it.
-pub(crate) fn prepare(
-    cx: &Context,
-    managers: &Managers,
-    network: &Network,
-    request: &mut EndpointRequest,
-    needs: Needs,
-) {
-    if needs.addresses {
-        recall_previous_addresses(cx, network, request);
-        probe_previous_addresses(cx, managers, network, request);
-    }
-    if needs.identity {
-        restore_dhcp_identity(cx, managers, network, request);
-    }
+/// Gets the previous addresses of `request` back from other hosts, and probes the LAN for them.
+pub(crate) fn prepare(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
+    recall_previous_addresses(cx, network, request);
+    probe_previous_addresses(cx, managers, network, request);
 }
 
 /// Recalls a container's previous addresses from the hosts that keep them, unless it has others that are free.
 pub(super) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
-    let previous = previous::previous_assignment(&registry, network, request, |old| {
-        !kept_elsewhere(&registry, network, request, old).is_empty()
-    });
+    let previous = request.previous.dynamic().find(|old| !kept_elsewhere(&registry, network, request, old).is_empty());
     let Some(previous) = previous else { return };
-    if previous::restorable_assignment(&registry, network, request).is_some_and(|free| free != previous) {
+    if request.previous.restorable(&registry, network, request).is_some_and(|free| free != previous) {
         return;
     }
 
@@ -139,76 +117,12 @@ fn dynamic_addresses(network: &Network, request: &EndpointRequest, old: &Previou
 /// that restarts immediately skips the probe.
 fn probe_previous_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
-    let Some(previous) = previous::restorable_assignment(&registry, network, request) else { return };
+    let Some(previous) = request.previous.restorable(&registry, network, request) else { return };
     let mut addresses = dynamic_addresses(network, request, previous);
     addresses.retain(|address| registry.addresses.allocator.is_allocatable(&network.name, *address));
     drop(registry);
 
     managers.probe.exclude_used_addresses(cx, network, &managers.probe.filter_unprobed(network, addresses));
-}
-
-/// Gives `request` the DHCP identity that its container had before, so that the server offers the same IP address.
-///
-/// Without a record, the identity is derived from the container's name, which also survives the network's recreation.
-fn restore_dhcp_identity(cx: &Context, managers: &Managers, network: &Network, request: &mut EndpointRequest) {
-    let leased = managers.dhcp.client_ids();
-    let registry = cx.registry.lock();
-    let identities =
-        DhcpIdentities { host: &cx.this_host.id, registry: &registry, network, leased: leased.into_iter().collect() };
-
-    let previous = previous::previous_assignment(&registry, network, request, |old| identities.of(old).is_some());
-    request.client_id = previous.and_then(|old| identities.of(old));
-    if request.client_id.is_none() && request.container.name.is_some() {
-        request.client_id = identities.derive(&request.holder());
-    }
-
-    let Some(previous) = previous else { return };
-    let Some(&IpAddr::V4(address)) = previous.addresses.first() else { return };
-    request.previous_ip = Some(address);
-    let jobs = identities.finished_jobs(address.into(), &previous.holder);
-    drop(registry);
-
-    for client in jobs {
-        managers.dhcp.release_stopped(cx, network, client);
-    }
-}
-
-/// Finds DHCP client identifiers that no running container has.
-struct DhcpIdentities<'a> {
-    host: &'a HostId,
-    registry: &'a Registry,
-    network: &'a Network,
-    leased: BTreeSet<MacAddr>,
-}
-
-impl DhcpIdentities<'_> {
-    fn of(&self, old: &PreviousAssignment) -> Option<MacAddr> {
-        if !self.network.settings.driver.traits().has_own_mac {
-            return self.derive(&old.holder);
-        }
-        self.if_free(previous::previous_mac(self.registry, self.network, old)?)
-    }
-
-    /// Returns the clients of the jobs that have had `address`, if `owner` has the better right to it.
-    fn finished_jobs(&self, address: IpAddr, owner: &Holder) -> Vec<MacAddr> {
-        let slot = self.registry.ledger().history(&schema::claim_key(self.network, address));
-        let Some(slot) = slot.filter(|slot| slot.is_owned_by(owner) && slot.rank() > Rank::Finished) else {
-            return Vec::new();
-        };
-        let jobs = slot.tenancies().iter().filter(|tenancy| tenancy.rank() <= Rank::Finished);
-        jobs.filter_map(|job| self.of(&job.assignment)).collect()
-    }
-
-    fn derive(&self, holder: &Holder) -> Option<MacAddr> {
-        // The DHCP manager derives the identity of an endpoint without a runtime from the endpoint's name.
-        holder.runtime?;
-        self.if_free(dhcp::stable_mac(self.host, &self.network.name, &holder.identity()?))
-    }
-
-    fn if_free(&self, mac: MacAddr) -> Option<MacAddr> {
-        let is_used = self.leased.contains(&mac) || request::mac_holder(self.registry, self.network, mac).is_some();
-        if is_used { None } else { Some(mac) }
-    }
 }
 
 /// Discards an endpoint's previous assignment if `error` shows that another link on the parent has its MAC address (or,

@@ -8,12 +8,12 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ipnet::Ipv4Net;
-use model::{ErrorCode, Network};
+use model::{ErrorCode, Name, Network};
 
 use crate::Error;
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::docker::static_ipam;
+use crate::docker::{binding, static_ipam};
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::managers::dhcp::advance;
 use crate::managers::dhcp::lease::Advance;
@@ -50,6 +50,12 @@ pub(super) fn advance_address(
     };
     managers.dhcp.put_advance(id, advance);
     Ok(address)
+}
+
+/// Returns the name of the stopped container that is the DHCP server of Docker's network `id`.
+pub(crate) fn stopped_server(cx: &Context, managers: &Managers, id: &str) -> Option<Name> {
+    let network = binding::bound_network(cx, id).ok()?;
+    managers.dhcp.stopped_server(cx, &network)?.name
 }
 
 /// Gives up the lease for `address` if Docker's network `id` has not used it for an endpoint.
@@ -90,7 +96,7 @@ pub(super) fn take_over_advance(
     let (is_requested, lease) = match advance {
         Some(advance) => (advance.is_requested, advance.lease.map(|(_, lease)| lease)),
         None => {
-            let kept = managers.dhcp.kept_lease(cx, &network.id, address);
+            let kept = advance::lost_advance(cx, network, address);
             (kept.is_none() || request.options.ip.is_some(), kept)
         }
     };
@@ -108,7 +114,7 @@ pub(super) fn take_over_advance(
             return Ok(());
         }
         // Tools that recreate a container copy the MAC address that it was given. It runs with any lease.
-        if !advance::is_known_client(cx, &network.id, mac) {
+        if !advance::is_known_client(cx, network, mac) {
             return Err(too_late(&format!("the MAC address {mac}")));
         }
     }

@@ -4,14 +4,13 @@
 //! The stage is saved in the local store (`handoff/<eid>/`) instead of the endpoint record, so joining and leaving work
 //! without the shared store. It is saved before any change to the kernel.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::EndpointView;
 use model::{
     Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName,
-    MacAddr, Name, NameKind, Network, Owner, PublishedPorts, Runtime, Stage, Timestamp,
+    MacAddr, Name, NameKind, Network, Owner, PublishedPorts, Runtime, Stage,
 };
 use plan::Route;
 
@@ -56,6 +55,8 @@ pub struct RuntimeEndpoint {
     pub identified: bool,
     /// See [`Endpoint::fingerprint`].
     pub fingerprint: u32,
+    /// Whether the container that is the LAN's DHCP server is starting, but cannot proceed before this one has.
+    pub precedes_dhcp_server: bool,
 }
 
 /// A link that is ready to be moved into a sandbox, and the configuration that the runtime must apply to it.
@@ -69,19 +70,6 @@ pub struct JoinedLink {
     pub routes: Vec<Route>,
     /// Whether the runtime may provide its own default gateway if `routes` has no default route.
     pub allows_runtime_gateway: bool,
-}
-
-/// An endpoint whose interface has not been seen in its container.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnjoinedEndpoint {
-    /// The container's ID and names, as far as they are known.
-    pub container: Container,
-    /// The runtime's ID of the network.
-    pub network: String,
-    /// The addresses, if the user chose them.
-    pub static_addresses: Vec<IpAddr>,
-    /// When the runtime created the endpoint.
-    pub created: Timestamp,
 }
 
 pub(super) fn owner(endpoint: &str) -> Owner {
@@ -184,6 +172,7 @@ fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoi
             candidates: request.candidates.clone(),
             identified: request.identified,
             fingerprint: request.fingerprint,
+            precedes_dhcp_server: request.precedes_dhcp_server,
             ..EndpointRequest::default()
         },
         namespace: host_attachment(cx),
@@ -315,23 +304,6 @@ pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, endpoint: &str)
         handoff_link::restore_shared_routes(cx, &sandbox);
     }
     Ok(())
-}
-
-/// Describes a runtime's endpoint, unless it is unknown or has been live.
-pub(crate) fn unjoined_endpoint(cx: &Context, endpoint: &str) -> Option<UnjoinedEndpoint> {
-    let id = find_by_owner(cx, &owner(endpoint))?.id;
-    let (_, endpoint, handoff) = persist::find_handoff(cx, &id)?;
-    if handoff.attachment.is_some() {
-        return None;
-    }
-
-    let mut static_addresses = Vec::new();
-    if endpoint.fixed {
-        static_addresses.extend(endpoint.ep_iface.addr.map(|address| IpAddr::V4(address.addr())));
-        static_addresses.extend(endpoint.ep_iface.addrv6.map(|address| IpAddr::V6(address.addr())));
-    }
-    let Endpoint { container, created, .. } = endpoint;
-    Some(UnjoinedEndpoint { container, network: handoff.network, static_addresses, created })
 }
 
 /// Returns the local handoff endpoint that belongs to `owner`.

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use ledger::Input;
 use model::view::Finding;
-use model::{DriverKind, EndpointId, FindingCode, Stage, Subject};
+use model::{Container, DriverKind, EndpointId, FindingCode, Stage, Subject};
 
 use crate::Error;
 use crate::context::{Context, system};
 use crate::docker::handoff_link;
 use crate::endpoints::{detach, persist};
 use crate::managers::set::Managers;
+use crate::registry::index::Key;
 
 /// Handles the activation of the network driver `driver`, or of the IPAM driver if that is `None`.
 pub(crate) fn start(cx: &Context, managers: &Managers, driver: Option<DriverKind>) {
@@ -50,6 +51,35 @@ fn remove_unless_running(cx: &Context, managers: &Managers, id: &EndpointId) -> 
         return Ok(());
     }
     detach::detach(cx, managers, id)
+}
+
+/// Deletes the endpoints that `container` still has on Docker's `network`, because a call or its response was lost.
+///
+/// Docker has one endpoint for each name on a network (`Network.CreateEndpoint` in moby), so a request for a new one
+/// proves that it has forgotten the others. They would keep the container from its addresses.
+pub(crate) fn delete_superseded(
+    cx: &Context,
+    managers: &Managers,
+    network: &str,
+    container: &Container,
+) -> Result<(), Error> {
+    let Some(name) = &container.name else { return Ok(()) };
+    let registry = cx.registry.lock();
+    let mut superseded = Vec::new();
+    for endpoint in registry.endpoints.with(Key::Identity(name.clone())) {
+        let Some(handoff) = registry.runtimes.handoffs.get(&endpoint.id) else { continue };
+        // A running container may just have been renamed.
+        let is_same_container = container.id.is_some() && container.id == endpoint.container.id;
+        if handoff.network == network && handoff.is_named && (is_same_container || handoff.stage != Stage::Live) {
+            superseded.push(endpoint.id.clone());
+        }
+    }
+    drop(registry);
+
+    for id in &superseded {
+        detach::lock_and_detach(cx, managers, id)?;
+    }
+    Ok(())
 }
 
 /// Ends the offers that have had no endpoint for `age`. With `dry_run`, only reports them.

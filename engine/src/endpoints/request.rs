@@ -11,6 +11,7 @@ use model::{
 };
 
 use crate::Error;
+use crate::addresses::previous::Previous;
 use crate::context::system;
 use crate::context::this_host::ThisHost;
 use crate::networks::in_use;
@@ -44,10 +45,10 @@ pub(crate) struct EndpointRequest {
     pub(crate) fingerprint: u32,
     /// How far this attempt may go to get dynamic addresses.
     pub(crate) reach: Reach,
-    /// The address from which to derive the DHCP client identifier, unless a MAC address is requested.
-    pub(crate) client_id: Option<MacAddr>,
-    /// The IPv4 address of the container's previous lease, to request from the DHCP server.
-    pub(crate) previous_ip: Option<Ipv4Addr>,
+    /// What the container had before.
+    pub(crate) previous: Previous,
+    /// See [`crate::RuntimeEndpoint::precedes_dhcp_server`].
+    pub(crate) precedes_dhcp_server: bool,
     /// The IPv4 prefix length from the DHCP lease.
     pub(crate) prefix: Option<u8>,
     /// The MTU from the DHCP lease.

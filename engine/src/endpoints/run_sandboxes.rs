@@ -21,13 +21,16 @@ use crate::schema::access;
 use crate::views::objects;
 use crate::{Error, ObjectKind, schema};
 
-/// Detaches a sandbox's endpoints and deletes its record.
+/// Detaches the endpoints of a sandbox that has exited, and deletes its record.
 pub(crate) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
-    detach_all(cx, managers, sandbox)?;
-    // Only `remove_sandbox` knows that the user has no more use for the sandbox.
     let is_automatic = true;
-    kept::container_removed(cx, sandbox.id.as_str(), is_automatic);
-    managers.dhcp.container_removed(cx, sandbox.id.as_str(), is_automatic);
+    discard(cx, managers, sandbox, is_automatic)
+}
+
+/// Removes a sandbox. Unless that `is_automatic`, the user may be about to recreate it.
+fn discard(cx: &Context, managers: &Managers, sandbox: &Sandbox, is_automatic: bool) -> Result<(), Error> {
+    detach_all(cx, managers, sandbox)?;
+    kept::container_removed(cx, managers, sandbox.id.as_str(), is_automatic);
 
     access::commit_to(&*cx.local, "remove container", &sandbox.name, schema::delete_sandbox(sandbox))?;
     cx.registry.lock().sandboxes.remove(&sandbox.id);
@@ -254,10 +257,8 @@ pub(crate) fn remove_sandbox(
     check_removable(cx, &sandbox)?;
 
     let view = objects::get_sandbox(cx, managers, sandbox.id.as_str())?;
-    teardown_sandbox(cx, managers, &sandbox)?;
     let is_automatic = false;
-    kept::container_removed(cx, sandbox.id.as_str(), is_automatic);
-    managers.dhcp.container_removed(cx, sandbox.id.as_str(), is_automatic);
+    discard(cx, managers, &sandbox, is_automatic)?;
     cx.events.emit(EventKind::SANDBOX_REMOVE, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     Ok(view)
 }

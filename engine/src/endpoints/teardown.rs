@@ -10,6 +10,7 @@ use model::{Endpoint, EndpointId, Name, Network};
 use crate::addresses::removal;
 use crate::context::Context;
 use crate::endpoints::{detach, driver_links, persist, sandbox};
+use crate::managers::dhcp::saved_leases;
 use crate::managers::set::Managers;
 use crate::records::intent::Subject;
 use crate::registry::FailedTeardown;
@@ -85,7 +86,8 @@ fn remove(
     endpoint: &Endpoint,
     has_run: bool,
 ) -> Result<(), Error> {
-    removal::remove_endpoint(cx, network, endpoint, has_run, &|| {
+    let leases = saved_leases::read(cx, network, &endpoint.id)?;
+    removal::remove_endpoint(cx, network, endpoint, has_run, leases, &|| {
         driver_links::remove_endpoint_links(cx, managers, network, endpoint)
     })?;
     if has_run && Holder::of(endpoint).is_recognizable() {

@@ -55,6 +55,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
         kept::expire(cx);
         outcome = outcome.and(obsolete::delete_all(cx)).and(crate::addresses::claims::flush(cx));
         dhcp_ipam::sweep_advances(cx, managers);
+        managers.dhcp.release_ended(cx);
         evicted::sweep(cx)?;
         remove_network::finish_removals(cx, managers);
     }

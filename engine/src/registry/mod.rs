@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ledger::{Effect, Input, Ledger};
+use ledger::{Effect, Input, Leases, Ledger, Place};
 use model::{Endpoint, EndpointId, Host, HostId, LinkName, Network, NetworkId, Parent, ProvisionedLink, Sandbox, Vni};
 
 use crate::addresses::hints::Hints;
@@ -86,6 +86,8 @@ pub(crate) struct Registry {
     pub(crate) sandboxes: Sandboxes,
     /// The addresses that the store has granted to this host, and the containers that have had each address.
     ledger: Ledger,
+    /// The DHCP leases that are over, and that the DHCP manager has yet to return to their servers.
+    pub(crate) ended_leases: Vec<(Place, Leases)>,
     /// This host's endpoints that no longer exist, but may still have a record in the shared store.
     pub(crate) obsolete: BTreeMap<EndpointId, Endpoint>,
     /// The endpoints whose containers have stopped, but whose removal has failed.
@@ -337,6 +339,7 @@ impl Registry {
                     let Some(network) = self.networks.get(&place.network) else { continue };
                     self.addresses.requeue(network, place.address, is_expected);
                 }
+                Effect::ReleaseLeases(place, leases) => self.ended_leases.push((place, *leases)),
                 effect => remaining.push(effect),
             }
         }

@@ -29,7 +29,7 @@
 //! | This host | `host-id/`, `machine/`, `cloned/`, `dns-server/`, `egress/` |
 //! | Networks | `parent/`, `local-parent/`, `bridge-vlan/`, `updating/`, `origin/` |
 //! | Endpoints | `address/`, `sandbox/`, `evicted/` |
-//! | DHCP | `lease/`, `lease6/`, `last-lease/`, `lan-settings/` |
+//! | DHCP | `lease/`, `lease6/`, `lan-settings/` |
 //! | Runtimes | `handoff/`, `runtime-pool/`, `runtime-network/` |
 //! | The shared store's copy | `cache/`, `cache-revision/`, `cache-complete/`, `known-epoch/`, `policy-fallback/` |
 

@@ -223,3 +223,43 @@ impl TestContainer {
         }
     }
 }
+
+/// `docker_calls::recording` in the system tests has made this recording, and compares it with the Docker it is given.
+#[test]
+fn simulated_docker_makes_the_calls_of_docker_29() {
+    const RECORDING: &str = include_str!("../../../dev/system-tests/recordings/docker-29.jsonl");
+    let mut by_address: std::collections::BTreeMap<String, Vec<Call>> = Default::default();
+    let mut addresses = std::collections::BTreeMap::new();
+    let mut is_locked = false;
+
+    for line in RECORDING.lines() {
+        let entry: serde_json::Value = serde_json::from_str(line).unwrap();
+        let method = entry["method"].as_str().unwrap_or_default();
+        let Some(call) = START.into_iter().chain(STOP).find(|call| method.ends_with(&format!(".{call:?}"))) else {
+            continue;
+        };
+
+        let body = &entry["body"];
+        let text = |value: &serde_json::Value| value.as_str().unwrap().split('/').next().unwrap().to_owned();
+        if call == Call::RequestAddress {
+            assert!(body["Options"]["com.docker.network.endpoint.name"].is_string(), "{line}");
+            assert!(!is_locked, "Docker has asked for two addresses at once: {line}");
+            is_locked = true;
+        } else if call == Call::CreateEndpoint {
+            assert!(is_locked, "{line}");
+            is_locked = false;
+            let address = text(&body["Interface"]["Address"]);
+            by_address.entry(address.clone()).or_default().extend([Call::RequestAddress, call]);
+            addresses.insert(text(&body["EndpointID"]), address);
+        } else if call == Call::ReleaseAddress {
+            by_address.get_mut(&text(&body["Address"])).unwrap().push(call);
+        } else {
+            by_address.get_mut(&addresses[&text(&body["EndpointID"])]).unwrap().push(call);
+        }
+    }
+
+    assert!(by_address.len() > 2);
+    for calls in by_address.values() {
+        assert_eq!(*calls, [START, STOP].concat().repeat(calls.len().div_ceil(6)));
+    }
+}

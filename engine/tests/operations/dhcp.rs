@@ -6,7 +6,6 @@ use dhcp::fake::Server;
 use model::ErrorCode;
 use model::request::EndpointSpec;
 use model::view::EndpointView;
-use store::Store;
 use trunkline_engine::{Error, Kind};
 
 use crate::assert_error;
@@ -39,7 +38,7 @@ fn leases(server: &Arc<Mutex<Server>>) -> usize {
 }
 
 #[test]
-fn lease_survives_restart_and_is_released_with_network() {
+fn lease_survives_restart_and_lasts_while_its_container_may_return() {
     let (mut fixture, server) = with_dhcp_server();
     let warnings = fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
     assert_eq!(warnings, ["using subnet 192.0.2.0/24 from DHCP server 192.0.2.1"]);
@@ -57,13 +56,12 @@ fn lease_survives_restart_and_is_released_with_network() {
     assert_eq!(server.lock().unwrap().received.len(), received + 2);
     fixture.disconnect("n", "web").unwrap();
     fixture.disconnect("n", "db").unwrap();
-    assert_eq!(leases(&server), 2);
+    assert_eq!(leases(&server), 1, "db has run only once, and no runtime can start it again");
     // A re-created container presents the same MAC address to the server.
     assert_eq!(join(&fixture, "web").unwrap().mac, web.mac);
     fixture.disconnect("n", "web").unwrap();
     fixture.engine.remove_network("n").unwrap();
-    assert_eq!(leases(&server), 0);
-    assert!(fixture.process.store.list("last-lease/").unwrap().0.is_empty());
+    assert_eq!(leases(&server), 1, "the network may be recreated too");
     assert!(fixture.keys().is_empty(), "{:?}", fixture.keys());
     assert!(fixture.intents() == 0, "{:?}", fixture.keys());
 }
@@ -93,6 +91,8 @@ fn returning_client_gets_previous_address_with_or_without_server() {
     let (mut fixture, server) = with_dhcp_server();
     fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
     let [_, first] = ["db", "web"].map(|name| join(&fixture, name).unwrap().addresses);
+    // Containers that run through a restart of the daemon are services.
+    fixture.reopen();
     for name in &["db", "web"] {
         drop(fixture.disconnect("n", name).unwrap());
     }

@@ -27,17 +27,28 @@ fn lan(driver: &str, size: u8) -> (TestEngine, Arc<Mutex<Server>>) {
     (fixture, server)
 }
 
-/// Starts the container `name`, whose ID is its name too, and returns its address.
+/// Returns the container `name`, whose ID is its name too.
+fn container(name: &str) -> Container {
+    Container { id: Container::field(name), name: Container::field(name), ..Container::default() }
+}
+
+/// Starts the container `name`, and returns its address.
 fn start(fixture: &TestEngine, runtime: Runtime, name: &str) -> String {
-    let container = Container { id: Container::field(name), name: Container::field(name), ..Container::default() };
+    start_with_mac(fixture, runtime, name, None)
+}
+
+fn start_with_mac(fixture: &TestEngine, runtime: Runtime, name: &str, mac: Option<model::MacAddr>) -> String {
+    let container = container(name);
     if runtime == Docker {
-        let request = RuntimeEndpoint { candidates: vec![container], fingerprint: 1, ..RuntimeEndpoint::default() };
+        let request =
+            RuntimeEndpoint { candidates: vec![container], fingerprint: 1, mac, ..RuntimeEndpoint::default() };
         let interface = fixture.engine.create_endpoint(&"d".repeat(64), name, &request).unwrap();
         return interface.addr.unwrap().to_string();
     }
     fixture.sandbox(name);
     let owner = Some(Owner { runtime, container: name.into(), ifname: "eth0".into() });
-    let endpoint = EndpointSpec { owner, container, ..EndpointSpec::default() };
+    let mac_address = mac.map(|mac| mac.to_string());
+    let endpoint = EndpointSpec { owner, container, mac_address, ..EndpointSpec::default() };
     fixture.connect("n", name, endpoint).unwrap().addresses[0].to_string()
 }
 
@@ -52,14 +63,30 @@ fn leases(server: &Mutex<Server>) -> usize {
     server.lock().unwrap().leases.len()
 }
 
-/// Moves the start of all remembered leases, which is equivalent to setting the clock the other way.
+/// Moves the start of all kept leases, which is equivalent to setting the clock the other way. It takes a restart.
 fn shift_leases(fixture: &TestEngine, millis: i64) {
-    for entry in fixture.process.store.list("last-lease/").unwrap().0 {
+    let (entries, _) = fixture.process.store.list("address/").unwrap();
+    assert!(!entries.is_empty());
+    for entry in entries {
         let mut record: Value = serde_json::from_slice(&entry.value).unwrap();
-        let since: model::Timestamp = serde_json::from_value(record["since"].take()).unwrap();
-        record["since"] = json!(model::Timestamp(since.0.saturating_add_signed(millis)));
+        let field = record.pointer_mut("/leases/leases/v4/since").unwrap();
+        let since: model::Timestamp = serde_json::from_value(field.take()).unwrap();
+        *field = json!(model::Timestamp(since.0.saturating_add_signed(millis)));
         fixture.process.store.commit(Txn::new().put(entry.key, record.to_string())).unwrap();
     }
+}
+
+/// Counts the frames that this thread sends, which are those of attaches.
+fn count_requests(fixture: &TestEngine) -> impl Fn() -> usize + use<> {
+    let requests = Arc::new(Mutex::new(0));
+    let thread = std::thread::current().id();
+    let counter = Arc::clone(&requests);
+    fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| {
+        let is_dhcp = packet::udp_payload(frame, dhcp::SERVER_PORT).is_some();
+        *counter.lock().unwrap() += usize::from(is_dhcp && std::thread::current().id() == thread);
+        None
+    });
+    move || std::mem::take(&mut *requests.lock().unwrap())
 }
 
 #[test]
@@ -78,19 +105,89 @@ fn stopped_container_keeps_its_lease_under_every_runtime() {
 }
 
 #[test]
-fn only_explicit_removal_of_a_stopped_container_releases_its_lease() {
-    let (mut fixture, server) = lan("macvlan", 4);
-    for name in ["removed", "automatic", "returned"] {
-        start(&fixture, Docker, name);
-        stop(&fixture, Docker, name);
+fn removed_container_keeps_its_lease_unless_it_was_a_job() {
+    for driver in ["macvlan", "ipvlan"] {
+        let (mut fixture, server) = lan(driver, 4);
+        let names = ["removed", "service", "job"];
+        let before = names.map(|name| start(&fixture, Docker, name));
+        for name in names {
+            stop(&fixture, Docker, name);
+        }
+        start(&fixture, Docker, "service");
+        stop(&fixture, Docker, "service");
+        fixture.reopen();
+
+        fixture.engine.container_removed("removed", false);
+        fixture.engine.container_removed("service", true);
+        assert_eq!(leases(&server), 3, "{driver}");
+        fixture.engine.container_removed("job", true);
+        assert_eq!(leases(&server), 2, "{driver}");
+
+        // The server gives out its lowest free address, and confirms a lease with one message.
+        fixture.reopen();
+        assert_eq!(start(&fixture, Docker, "phone"), before[2], "{driver}");
+        let requests = count_requests(&fixture);
+        for (name, address) in names.iter().zip(&before).take(2) {
+            assert_eq!((&start(&fixture, Docker, name), requests()), (address, 1), "{driver} {name}");
+        }
     }
-    fixture.reopen();
-    start(&fixture, Docker, "returned");
-    fixture.engine.container_removed("returned", false);
-    fixture.engine.container_removed("automatic", true);
-    assert_eq!(leases(&server), 3);
-    fixture.engine.container_removed("removed", false);
-    assert_eq!(leases(&server), 2);
+}
+
+#[test]
+fn new_mac_address_gets_the_reservation_that_its_name_had_leased() {
+    for runtime in [Docker, Podman] {
+        let (fixture, server) = lan("macvlan", 4);
+        let address = start(&fixture, runtime, "web");
+        stop(&fixture, runtime, "web");
+        fixture.engine.container_removed("web", false);
+
+        let mac: model::MacAddr = "02:00:00:00:09:09".parse().unwrap();
+        assert_eq!(start_with_mac(&fixture, runtime, "web", Some(mac)), address, "{runtime}");
+        let clients: Vec<Vec<u8>> = server.lock().unwrap().leases.keys().cloned().collect();
+        assert!(matches!(&clients[..], [client] if client.ends_with(&mac.0)), "{runtime}: {clients:?}");
+    }
+}
+
+#[test]
+fn job_gives_way_in_a_pool_that_is_smaller_than_the_margin() {
+    for runtime in [Docker, Podman] {
+        let (fixture, _server) = lan("macvlan", 2);
+        for _ in 0..2 {
+            start(&fixture, runtime, "web");
+            stop(&fixture, runtime, "web");
+        }
+        for name in ["a", "b", "c"] {
+            assert_eq!(start(&fixture, runtime, name), "192.0.2.101/24", "{runtime}");
+            stop(&fixture, runtime, name);
+        }
+    }
+}
+
+#[test]
+fn project_that_ran_once_gives_way_only_if_the_pool_is_proven_full() {
+    let (fixture, server) = lan("macvlan", 1);
+    let address = start(&fixture, Docker, "tried");
+    let labels = [("com.docker.compose.oneoff".to_owned(), "False".to_owned())].into();
+    fixture.engine.name_endpoint("tried", &container("tried"), &[], Some(&labels)).unwrap();
+    stop(&fixture, Docker, "tried");
+    fixture.engine.container_removed("tried", false);
+
+    server.lock().unwrap().silent = true;
+    join(&fixture, "early").unwrap_err();
+    server.lock().unwrap().silent = false;
+    assert_eq!(leases(&server), 1);
+    assert_eq!(start(&fixture, Docker, "new"), address);
+}
+
+#[test]
+fn late_removal_of_a_job_leaves_the_lease_of_its_successor_alone() {
+    let (fixture, server) = lan("macvlan", 4);
+    start(&fixture, Docker, "job");
+    stop(&fixture, Docker, "job");
+    let request = RuntimeEndpoint { candidates: vec![container("job")], is_named: true, ..RuntimeEndpoint::default() };
+    fixture.engine.lease_address(&"d".repeat(64), &request).unwrap();
+    fixture.engine.container_removed("job", true);
+    assert_eq!(leases(&server), 1);
 }
 
 #[test]
@@ -143,17 +240,10 @@ fn only_the_first_container_waits_for_a_silent_server_and_all_converge() {
     }
     server.lock().unwrap().silent = true;
     fixture.reopen();
-    // Count only the requests of attaches, which run on this thread.
-    let requests = Arc::new(Mutex::new(0));
-    let thread = std::thread::current().id();
-    let counter = Arc::clone(&requests);
-    fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |_| {
-        *counter.lock().unwrap() += usize::from(std::thread::current().id() == thread);
-        None
-    });
-    let sent = names.map(|name| (start(&fixture, Podman, name), std::mem::take(&mut *requests.lock().unwrap())));
+    let requests = count_requests(&fixture);
+    let sent = names.map(|name| (start(&fixture, Podman, name), requests()));
     assert_eq!(sent.clone().map(|(address, _)| address), before);
-    assert_eq!(sent.map(|(_, count)| count), [4, 1, 1]);
+    assert_eq!(sent.map(|(_, count)| count)[1..], [1, 1]);
     // The router has lost its leases, and has given the address of `a` to another device.
     let mut router = server.lock().unwrap();
     (router.leases, router.silent) = ([(vec![1], [192, 0, 2, 100].into())].into(), false);
@@ -164,31 +254,70 @@ fn only_the_first_container_waits_for_a_silent_server_and_all_converge() {
 }
 
 #[test]
+fn only_the_first_new_container_waits_for_the_whole_timeout() {
+    let (fixture, server) = lan("macvlan", 4);
+    server.lock().unwrap().silent = true;
+    let requests = count_requests(&fixture);
+    let [first, second] = ["a", "b"].map(|name| {
+        assert_error(&join(&fixture, name).unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
+        requests()
+    });
+    assert!(first > 10, "{first}");
+    assert_eq!(second, 3);
+
+    server.lock().unwrap().silent = false;
+    join(&fixture, "c").unwrap();
+}
+
+#[test]
 fn address_that_was_leased_to_another_container_is_not_resumed() {
     let (fixture, server) = lan("macvlan", 1);
     for name in ["old", "new"] {
         server.lock().unwrap().leases.clear();
-        join(&fixture, name).unwrap();
-        fixture.disconnect("n", name).unwrap();
+        start(&fixture, Docker, name);
+        stop(&fixture, Docker, name);
     }
     server.lock().unwrap().silent = true;
-    assert_error(&join(&fixture, "old").unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
-    join(&fixture, "new").unwrap();
+    let request = RuntimeEndpoint { candidates: vec![container("old")], ..RuntimeEndpoint::default() };
+    assert_error(
+        &fixture.engine.lease_address(&"d".repeat(64), &request).unwrap_err(),
+        ErrorCode::DhcpNoLease,
+        &["eth0"],
+    );
+    start(&fixture, Docker, "new");
 }
 
 #[test]
-fn network_with_more_stopped_clients_than_fit_a_transaction_is_removed() {
-    let (fixture, server) = with_dhcp_server();
-    server.lock().unwrap().pool = (100..200).map(|last| [192, 0, 2, last].into()).collect();
-    fixture.create(&spec("macvlan", "n", &[], &[DHCP, &[("probe", "false")]].concat())).unwrap();
-    let names: Vec<String> = (0..=store::MAX_OPERATIONS).map(|n| format!("c{n}")).collect();
-    for name in &names {
-        drop(start(&fixture, Podman, name));
+fn no_container_waits_for_a_server_that_is_a_stopped_container() {
+    let (fixture, server) = lan("macvlan", 8);
+    server.lock().unwrap().address = "192.0.2.53/24".parse().unwrap();
+    let docker = "d".repeat(64);
+    let addr = fixture.engine.request_static_address(&docker, [192, 0, 2, 53].into()).unwrap().to_string().parse().ok();
+    let request = |name| RuntimeEndpoint { candidates: vec![container(name)], ..RuntimeEndpoint::default() };
+    fixture.engine.create_endpoint(&docker, "pihole", &RuntimeEndpoint { addr, ..request("pihole") }).unwrap();
+    let address = start(&fixture, Docker, "web");
+    assert_eq!(fixture.engine.stopped_dhcp_server(&docker), None);
+
+    server.lock().unwrap().silent = true;
+    for name in ["pihole", "web"] {
+        stop(&fixture, Docker, name);
+        fixture.engine.container_removed(name, false);
     }
-    for name in &names {
-        stop(&fixture, Podman, name);
-    }
-    assert_eq!(leases(&server), names.len());
-    fixture.engine.remove_network("n").unwrap();
-    assert_eq!((leases(&server), fixture.process.store.list("last-lease/").unwrap().0.len()), (0, 0));
+    let requests = count_requests(&fixture);
+    assert_eq!((start(&fixture, Docker, "web"), requests()), (address, 1));
+    let error = fixture.engine.lease_address(&docker, &request("new")).unwrap_err();
+    assert_error(&error, ErrorCode::DhcpNoLease, &["192.0.2.53", "container pihole"]);
+    assert_eq!(requests(), 3);
+
+    // Docker has queued the server behind the new container, whose address the server then grants.
+    fixture.kernel().add_neighbor(
+        &"eth0".parse().unwrap(),
+        [192, 0, 2, 101].into(),
+        "02:00:00:00:00:02".parse().unwrap(),
+    );
+    let addr = fixture.engine.lease_address(&docker, &RuntimeEndpoint { precedes_dhcp_server: true, ..request("new") });
+    assert_eq!((addr.as_ref().unwrap().to_string(), requests()), ("192.0.2.102/24".into(), 0));
+    fixture.engine.create_endpoint(&docker, "new", &RuntimeEndpoint { addr: addr.ok(), ..request("new") }).unwrap();
+    server.lock().unwrap().silent = false;
+    until!(server.lock().unwrap().leases.values().any(|leased| leased.octets()[3] == 102));
 }

@@ -62,18 +62,17 @@ fn named_containers_keep_their_addresses_without_the_server_and_on_a_recreated_n
         create(&fixture.engine, "one", driver, subnet);
         let [a, b] = ["a", "b"].map(|name| start(&fixture.engine, name));
         assert_eq!((fixture.findings(), fixture.engine.warnings()), (vec![], vec![]));
-        for (is_silent, is_recreated) in [(false, false), (true, false), (false, true)] {
+        for (is_silent, is_recreated) in [(false, false), (true, false), (false, true), (true, true)] {
             for name in &["a", "b"] {
                 fixture.engine.delete_endpoint(name).unwrap();
             }
             server.lock().unwrap().silent = is_silent;
             if is_recreated {
-                fixture.engine.unbind_network("one").unwrap();
-                assert_eq!(leases(&server), 0);
-                create(&fixture.engine, "two", driver, subnet);
+                fixture.engine.unbind_network(&fixture.engine.bound_networks()[0].id).unwrap();
+                create(&fixture.engine, &format!("silent-{is_silent}"), driver, subnet);
             }
             fixture.reopen();
-            assert_eq!(leases(&server), if is_recreated { 0 } else { 2 });
+            assert_eq!(leases(&server), 2);
             assert_eq!(["b", "a"].map(|name| start(&fixture.engine, name)), [b, a], "{driver} {is_silent}");
         }
     }
@@ -110,6 +109,19 @@ fn endpoint_gets_its_lease_after_a_crash_between_the_requests() {
         assert_eq!((created.addr, created.mac == mac), (addr, name == "old"));
     }
     assert_eq!((leases(&server), fixture.findings()), (2, vec![]));
+}
+
+/// The relay has died with `DeleteEndpoint`, or with the response to `CreateEndpoint`.
+#[test]
+fn endpoint_that_docker_has_forgotten_does_not_move_its_container() {
+    let (fixture, server) = with_dhcp_server();
+    create(&fixture.engine, "one", "macvlan", None);
+    let before = start(&fixture.engine, "web");
+    start(&fixture.engine, "other");
+
+    fixture.engine.delete_superseded_endpoints("one", &container("web")).unwrap();
+    assert_eq!(start(&fixture.engine, "web"), before);
+    assert_eq!((fixture.engine.endpoints().len(), leases(&server)), (2, 2));
 }
 
 #[test]

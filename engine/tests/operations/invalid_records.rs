@@ -88,8 +88,6 @@ impl Host {
                 let stable = |part| names.get(part).map_or(if str::len(part) == 64 { "ID" } else { part }, |name| name);
                 let label = key.split('/').map(stable).collect::<Vec<_>>().join("/");
                 let label = if key.starts_with("vni/") { "vni/".into() } else { label };
-                // The key ends in the client identifier, which is derived from the random host ID.
-                let label = if key.starts_with("last-lease/") { "last-lease/".into() } else { label };
                 records.insert(format!("{location} {label}"), (store as &dyn Store, key));
             }
         }

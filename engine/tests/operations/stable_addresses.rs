@@ -332,15 +332,13 @@ fn container_of_a_removed_network_outranks_jobs_on_another_network() {
 }
 
 #[test]
-fn lease_of_a_job_gives_way_to_a_removed_container() {
+fn job_does_not_get_the_lease_of_a_removed_container() {
     let (host, mut web, before) = Case { client: Docker29, is_static: false, is_standalone: true }.start(DHCP);
     web.stop(&host);
     host.engine().container_removed("web", false);
 
     let mut job = TestContainer::new("job", Docker29, DHCP);
-    assert_eq!(job.start(&host).unwrap(), before, "the server offers its lowest free address");
-    job.stop(&host);
-    job.remove(&host);
+    assert_ne!(job.start(&host).unwrap(), before, "the server offers its lowest free address");
     assert_eq!(web.start(&host).unwrap(), before);
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod describe;
 mod directory;
 mod lost;
 pub(crate) mod names;
+mod notes;
 mod objects;
 pub(crate) mod podman;
 mod starting;
@@ -69,10 +70,15 @@ fn handle(
     }
 }
 
+/// Returns whether Docker is running. Connecting to its `socket` would start it if it is not.
+pub(crate) fn is_running(socket: &Path) -> bool {
+    // By default, dockerd keeps `docker.pid` next to its socket. Ubuntu's snap has it elsewhere.
+    socket.with_extension("pid").exists() || kernel::docker::daemons().is_ok_and(|found| !found.is_empty())
+}
+
 /// Returns the names of Docker's networks that use a Trunkline driver, by ID. Returns none if Docker does not respond.
 pub(crate) fn plugin_networks(socket: &Path) -> BTreeMap<String, String> {
-    // dockerd keeps `docker.pid` next to its socket while it runs. Connecting would start a Docker that is stopped.
-    if !socket.with_extension("pid").exists() {
+    if !is_running(socket) {
         return BTreeMap::new();
     }
 
@@ -89,7 +95,7 @@ pub(crate) fn start_names(
 ) -> Result<(Arc<DockerNames>, watch::Watcher), Error> {
     let (names, messages) = DockerNames::new(engine, socket, state_dir);
     let names = Arc::new(names);
-    let watcher = watch::Watcher::start(Arc::clone(&names), messages, state_dir)
+    let watcher = watch::Watcher::start(Arc::clone(&names), messages)
         .map_err(|source| Error::Server { operation: "start the Docker name watcher", source })?;
     Ok((names, watcher))
 }

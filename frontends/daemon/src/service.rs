@@ -14,7 +14,7 @@ use kernel::Rtnl;
 use model::ResolvConf;
 use rustix::process::{Resource, Rlimit};
 use sd_notify::NotifyState;
-use store::{Redb, Snapshots, Store};
+use store::{Redb, Selection, Snapshots, Store};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
@@ -415,7 +415,9 @@ fn serve(
 
 fn start_snapshots(config: &Config, local: Arc<Redb>) -> Result<Snapshots, Error> {
     let is_included: fn(&str) -> bool = if config.is_shared() { engine::is_in_cluster_snapshot } else { |_| true };
-    Snapshots::start(local, &config.local, config.run_dir.join(engine::STORE_COPY), is_included)
+    // A lease that is restored with an old time is merely renewed early. A new address also changes its endpoint.
+    let selection = Selection { is_included, can_wait: engine::is_lease_key };
+    Snapshots::start(local, &config.local, config.run_dir.join(engine::STORE_COPY), selection)
         .map_err(server_error("start the snapshot thread"))
 }
 

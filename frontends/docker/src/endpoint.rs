@@ -76,6 +76,12 @@ pub(super) fn create_endpoint(
     };
 
     let assigned = engine.create_endpoint(&request.network, &request.endpoint, &endpoint_request)?;
+    if let Some(lookup) = lookup {
+        for name in endpoint_request.candidates.iter().filter_map(|candidate| candidate.name.as_ref()) {
+            lookup.joining(name, &networks);
+        }
+    }
+
     let mut reported = InterfaceResponse::default();
     if driver_assigned {
         reported.address = assigned.addr.map(|address| address.to_string()).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use engine::{BoundNetwork, Engine, PoolId, PoolRequest, PoolSource, RuntimeEndpoint};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use model::Container;
 use serde_json::json;
 
@@ -203,6 +203,10 @@ fn request_address(
         let container = Container { name: Some(name), ..Container::default() };
         found.unwrap_or(Configuration { container, ..Configuration::default() })
     });
+    if let (Some(named), [network]) = (&named, &networks[..]) {
+        engine.delete_superseded_endpoints(&network.id, &named.container)?;
+    }
+
     let may_return = leasing.is_some() || networks.iter().any(|network| network.has_previous_addresses);
     let candidates = if let Some(named) = &named {
         vec![named.container.clone()]
@@ -223,7 +227,7 @@ fn request_address(
                 Some(named) => endpoint::configured_request(named)?,
                 None => RuntimeEndpoint::default(),
             };
-            engine.lease_address(&network, &RuntimeEndpoint { candidates, ..request })?.into()
+            lease_address(engine, lookup, &network, RuntimeEndpoint { candidates, ..request })?.into()
         }
         (None, _) => engine.request_container_address(&pool.resolve(&networks), address, &candidates)?,
     };
@@ -232,6 +236,28 @@ fn request_address(
         session.name_address(found.addr(), named.container);
     }
     respond(found)
+}
+
+/// Obtains a lease on Docker's `network`, whose DHCP server may be a container that Docker has queued behind this one.
+fn lease_address(
+    engine: &Engine,
+    lookup: Option<&dyn Lookup>,
+    network: &str,
+    mut request: RuntimeEndpoint,
+) -> Result<Ipv4Net, engine::Error> {
+    let is_server_queued = || match (lookup, engine.stopped_dhcp_server(network)) {
+        (Some(lookup), Some(server)) => lookup.is_starting(&server),
+        _ => false,
+    };
+
+    request.precedes_dhcp_server = is_server_queued();
+    let leased = engine.lease_address(network, &request);
+    // Compose may have started the server a moment later.
+    if leased.is_err() && !request.precedes_dhcp_server && is_server_queued() {
+        request.precedes_dhcp_server = true;
+        return engine.lease_address(network, &request);
+    }
+    leased
 }
 
 fn release_address(engine: &Engine, session: &Session, body: &[u8]) -> Result<Response, Error> {

@@ -76,8 +76,11 @@ pub trait Lookup {
     /// Reports that a container could not be attached, so that it may stay stopped.
     fn attach_failed(&self);
 
-    /// Reports that Docker is about to delete an endpoint, possibly because its container could not join.
-    fn deleting_endpoint(&self, endpoint: &str);
+    /// Reports that the container `name` has an endpoint on one of `networks`, and is about to join it.
+    fn joining(&self, name: &Name, networks: &[BoundNetwork]);
+
+    /// Returns whether Docker is starting the container `name`.
+    fn is_starting(&self, name: &Name) -> bool;
 
     /// Reports that Docker is creating a network, whose name can be read afterward.
     fn network_created(&self);

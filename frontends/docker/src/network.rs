@@ -52,9 +52,6 @@ pub(crate) fn call(
         }
         "DeleteEndpoint" => {
             let request: Reference = read(body)?;
-            if let Some(lookup) = lookup {
-                lookup.deleting_endpoint(&request.endpoint);
-            }
             engine.delete_endpoint(&request.endpoint)?;
         }
         "Leave" => {

@@ -61,6 +61,7 @@ const USERS: &[(Need, &[&str])] = &[
             "differential::",
             "dns::docker::",
             "docker::",
+            "docker_calls::recording::docker_",
             "docker_overlay::",
             "docs::",
             "explain::",

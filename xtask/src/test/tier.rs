@@ -33,6 +33,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "cni::conformance::trunkline::",
     "cni::runtimes::containerd_",
     "docker::driver_supports_",
+    "docker_calls::recording::containers_",
     "docker_overlay::overlay_walkthrough_",
     "podman::macvlan_containers_",
     "podman::overlay_connects_",

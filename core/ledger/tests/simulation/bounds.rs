@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use model::{Runtime, Timestamp};
-use trunkline_ledger::{Input, Keep, Ledger, MARGIN, MAX_REMEMBERED, Place};
+use model::{MacAddr, Runtime, Timestamp};
+use trunkline_ledger::{Effect, Input, Keep, Ledger, MARGIN, MAX_REMEMBERED, Place};
 
 use crate::containers::{self, ENDPOINTS};
-use crate::world::PLACES;
+use crate::leases;
+use crate::world::{self, PLACES};
 
 /// Runs containers at the same time for `seconds`. Each has the address with its own number.
 fn run(ledger: &mut Ledger, containers: std::ops::Range<usize>, keep: Keep, seconds: u64) {
@@ -122,4 +123,104 @@ fn memory_is_bounded_and_forgets_old_jobs_first() {
         ledger.handle(Duration::ZERO, Input::Flush(key));
     }
     assert_eq!(ledger.remembered().count(), MAX_REMEMBERED);
+}
+
+/// How a Docker container with a lease ends.
+#[derive(Clone, Copy, PartialEq)]
+enum End {
+    Stopped,
+    Removed,
+    /// `docker run --rm`.
+    AutoRemoved,
+    /// `docker compose down`.
+    Down,
+}
+
+/// Runs new containers with leases at the same time for `seconds`, and returns the addresses that were released.
+fn run_leased(ledger: &mut Ledger, containers: std::ops::Range<usize>, end: End, seconds: u64) -> Vec<usize> {
+    let mut effects = Vec::new();
+    for n in containers.clone() {
+        if let Some(surplus) = ledger.surplus_lease(|_| true, Timestamp(0)) {
+            effects.extend(ledger.handle(Duration::ZERO, Input::ReleaseLeases(surplus.place.key.clone())));
+        }
+        ledger.handle(Duration::ZERO, Input::Attach(PLACES[n].clone(), ENDPOINTS[n].clone()));
+        let ticket = ledger.get(&PLACES[n].key).unwrap().ticket();
+        ledger.handle(Duration::ZERO, Input::Granted(ticket, 1));
+    }
+
+    let now = Duration::from_secs(seconds);
+    for n in containers {
+        let instance = format!("c{n}");
+        let holder = containers::holder(0, &instance, Runtime::Docker);
+        let mut stop = containers::stop(holder, n, Keep::UntilRemoved, Timestamp(0));
+        stop.leases = Some(leases::leases(MacAddr::from_ip(PLACES[n].address), n));
+        stop.assignment.is_service = end == End::Down;
+        ledger.handle(now, Input::Stopping { key: PLACES[n].key.clone(), stop: Some(stop), is_online: true });
+        effects.extend(ledger.handle(now, Input::Detached(PLACES[n].key.clone())));
+        if end != End::Stopped {
+            let is_automatic = end == End::AutoRemoved;
+            effects.extend(ledger.handle(now, Input::Removed { instance, keep: Keep::No, is_automatic }));
+        }
+    }
+
+    let mut released = Vec::new();
+    for effect in effects {
+        if let Effect::ReleaseLeases(place, _) = effect {
+            released.push(world::number(place.address));
+        }
+    }
+    released
+}
+
+#[test]
+fn jobs_hold_few_leases_however_they_end_and_never_displace_a_service() {
+    for (end, held) in [(End::AutoRemoved, 0), (End::Removed, MARGIN), (End::Stopped, MARGIN)] {
+        let mut ledger = Ledger::default();
+        let mut released = run_leased(&mut ledger, 0..20, End::Down, 1);
+        for job in 20..64 {
+            released.extend(run_leased(&mut ledger, job..job + 1, end, 1));
+        }
+        assert_eq!(released, Vec::from_iter(20..64 - held));
+    }
+}
+
+#[test]
+fn project_keeps_its_leases_while_another_one_starts() {
+    let mut ledger = Ledger::default();
+    run_leased(&mut ledger, 0..20, End::Down, 1);
+    assert_eq!(run_leased(&mut ledger, 20..64, End::Down, 1), [0; 0]);
+}
+
+#[test]
+fn throwaway_projects_displace_only_each_other() {
+    let mut ledger = Ledger::default();
+    run_leased(&mut ledger, 0..1, End::Down, 100_000);
+    // This service fails right after an update.
+    for _ in 0..2 {
+        run_leased(&mut ledger, 1..2, End::Down, 1);
+    }
+    let mut released = Vec::new();
+    for first in (2..64).step_by(2) {
+        released.extend(run_leased(&mut ledger, first..first + 2, End::Down, 60));
+    }
+    assert!(released.iter().all(|address| *address >= 2), "{released:?}");
+    assert!(ledger.leased().count() <= 2 * 2 + MARGIN);
+}
+
+#[test]
+fn full_pool_takes_the_leases_of_jobs_and_of_projects_that_ran_once() {
+    let mut ledger = Ledger::default();
+    let candidates = |ledger: &Ledger| {
+        let slots = [ledger.expendable_lease(|_| true, Timestamp(0)), ledger.abandoned_lease(|_| true, Timestamp(0))];
+        slots.map(|slot| slot.map(|slot| world::number(slot.place.address)))
+    };
+    for _ in 0..2 {
+        run_leased(&mut ledger, 0..1, End::Down, 1);
+    }
+    run_leased(&mut ledger, 1..2, End::Down, 100_000);
+    assert_eq!(candidates(&ledger), [None, None]);
+
+    run_leased(&mut ledger, 2..3, End::Down, 1);
+    run_leased(&mut ledger, 3..4, End::Stopped, 1);
+    assert_eq!(candidates(&ledger), [Some(3), Some(2)]);
 }

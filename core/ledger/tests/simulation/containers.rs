@@ -6,6 +6,7 @@ use model::{EndpointId, HostId, MacAddr, Runtime, Timestamp};
 use trunkline_ledger::{Holder, Input, Keep, Offer, PreviousAssignment, Proof, Reach, Stop};
 
 use crate::allocator::{NETWORK_NAMES, View};
+use crate::leases;
 use crate::promises::Promise;
 use crate::world::{self, DiskWrite, HOSTS, Operation, PLACES, Request, World};
 
@@ -19,11 +20,13 @@ pub(crate) const STATIC: usize = 2;
 pub(crate) const JOB: usize = 3;
 /// The containers before this one are Docker's.
 pub(crate) const PODMAN: usize = 4;
-/// A Podman container with a DHCP lease.
-pub(crate) const LEASED: usize = 5;
+/// A Compose service with a DHCP lease. Docker holds no offer for a lease, so it starts like a Podman container.
+pub(crate) const LEASED_SERVICE: usize = 5;
 /// A namespace without a name.
 pub(crate) const ANONYMOUS: usize = 6;
-pub(crate) const CONTAINERS: usize = 7;
+/// A Podman job with a DHCP lease, and a new name each time.
+pub(crate) const LEASED_JOB: usize = 7;
+pub(crate) const CONTAINERS: usize = 8;
 
 pub(crate) static ENDPOINTS: LazyLock<Vec<EndpointId>> =
     LazyLock::new(|| (0..64).map(|n| EndpointId::from_entropy([n; 32])).collect());
@@ -47,7 +50,7 @@ pub(crate) fn stop(holder: Holder, address: usize, keep: Keep, now: Timestamp) -
         created: now,
         holder,
     };
-    Box::new(Stop { assignment, instance, keep, network_name: NETWORK_NAMES[0].into(), is_leased: false })
+    Box::new(Stop { assignment, instance, keep, network_name: NETWORK_NAMES[0].into(), leases: None })
 }
 
 /// Returns the index of a container's network.
@@ -78,13 +81,16 @@ pub(crate) struct Container {
     pub(crate) phase: Phase,
     pub(crate) address: usize,
     pub(crate) promise: Option<Promise>,
-    starts: u64,
+    /// The address that the DHCP server must still have for the container.
+    pub(crate) promised_lease: Option<usize>,
+    pub(crate) starts: u64,
 }
 
 impl World {
     pub(crate) fn holder(&self, host: usize, container: usize) -> Holder {
         let name = match container {
             JOB => format!("job{}", self.hosts[host].containers[JOB].starts),
+            LEASED_JOB => format!("h{host}job{}", self.hosts[host].containers[LEASED_JOB].starts),
             ANONYMOUS => String::new(),
             _ => format!("h{host}c{container}"),
         };
@@ -102,6 +108,9 @@ impl World {
             Phase::Stuck => self.tear_down(host, container, false),
             Phase::Erased => {
                 self.handle(host, Input::Detached(key));
+                if leases::is_leased(container) {
+                    self.end_lease(host, container);
+                }
                 self.enter(host, container, if container < PODMAN { Phase::Deleted } else { Phase::Stopped });
             }
             Phase::Deleted => {
@@ -166,18 +175,11 @@ impl World {
         chosen
     }
 
-    fn lease(&mut self, host: usize) -> Option<usize> {
-        let own = self.leases.iter().position(|client| *client == Some(host));
-        let index = own.or_else(|| self.leases.iter().position(Option::is_none))?;
-        self.leases[index] = Some(host);
-        Some(self.pool + index)
-    }
-
     fn start(&mut self, host: usize, container: usize) {
         self.hosts[host].containers[container].starts += 1;
         let chosen = match container {
             STATIC => Some((host + 1) % self.pool).filter(|address| !self.hosts[host].allocator.is_claimed(*address)),
-            LEASED => self.lease(host),
+            LEASED_SERVICE | LEASED_JOB => self.lease(host, container),
             _ => self.dynamic_address(host, container),
         };
         let Some(address) = chosen else { return };
@@ -219,7 +221,7 @@ impl World {
         let address = self.hosts[host].containers[container].address;
         let slot = self.hosts[host].ledger.get(&PLACES[address].key).unwrap();
         if self.hosts[host].is_offline {
-            return self.resume(host, container, slot.is_held || container == LEASED);
+            return self.resume(host, container, slot.is_held || leases::is_leased(container));
         }
 
         let proof = slot.proof();
@@ -231,8 +233,8 @@ impl World {
     }
 
     /// Writes the claim of an address that was leased during an outage. A stopped container's claim gives way.
-    pub(crate) fn claim_lease(&mut self, host: usize) {
-        let Container { phase, address, .. } = self.hosts[host].containers[LEASED];
+    pub(crate) fn claim_lease(&mut self, host: usize, container: usize) {
+        let Container { phase, address, .. } = self.hosts[host].containers[container];
         let Some(slot) = self.hosts[host].ledger.get(&PLACES[address].key) else { return };
         if phase == Phase::Running && !slot.is_held {
             let ticket = slot.ticket();
@@ -260,16 +262,16 @@ impl World {
         let state = &self.hosts[host];
         let Container { address, starts, .. } = state.containers[container];
         let keep = match container {
-            ..PODMAN => Keep::UntilRemoved,
+            SERVICE..=JOB | LEASED_SERVICE => Keep::UntilRemoved,
             ANONYMOUS => Keep::No,
             _ => Keep::Bounded,
         };
         let mut stop = stop(self.holder(host, container), address, keep, Timestamp(state.wall_clock));
         stop.instance = Some(container.to_string());
         stop.network_name = NETWORK_NAMES[network_of(container)].into();
-        stop.is_leased = container == LEASED;
+        stop.leases = leases::is_leased(container).then(|| leases::leases(self.client(host, container), address));
         stop.assignment.fixed = container == STATIC;
-        stop.assignment.is_service = container == SERVICE;
+        stop.assignment.is_service = container == SERVICE || container == LEASED_SERVICE;
         stop.assignment.mac = Some(MacAddr::from_ip(PLACES[container].address));
 
         // A guess has given the container its own addresses, and it exits before Docker reveals its name.
@@ -306,7 +308,7 @@ impl World {
     pub(crate) fn remove_container(&mut self, host: usize, container: usize) {
         if self.hosts[host].containers[container].phase == Phase::Stopped && container != JOB {
             // Podman reports no removals. Its reservations end as those of `--rm` do, for lack of better knowledge.
-            let is_automatic = container >= PODMAN;
+            let is_automatic = container >= PODMAN && container != LEASED_SERVICE;
             self.handle(host, Input::Removed { instance: container.to_string(), keep: Keep::No, is_automatic });
             self.weaken_promise(host, container);
         }

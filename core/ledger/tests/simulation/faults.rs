@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trunkline_ledger::{Input, Ledger, Recall};
 
-use crate::containers::{self, CONTAINERS, ENDPOINTS, LEASED, PODMAN, Phase};
+use crate::containers::{self, CONTAINERS, ENDPOINTS, PODMAN, Phase};
 use crate::world::{HOSTS, PLACES, World};
 
 const RETENTION: Duration = Duration::from_secs(3600);
@@ -46,15 +46,6 @@ impl World {
             Some((container, Some(_))) => self.tear_down(host, container, false),
             Some((container, None)) => self.enter(host, container, Phase::Stuck),
             None => {}
-        }
-    }
-
-    /// Lets the DHCP server give the address of a stopped container to another.
-    pub(crate) fn expire_lease(&mut self, host: usize) {
-        if self.hosts[host].containers[LEASED].phase == Phase::Stopped {
-            for client in &mut self.leases {
-                client.take_if(|client| *client == host);
-            }
         }
     }
 

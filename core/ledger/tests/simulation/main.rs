@@ -10,6 +10,7 @@ mod bounds;
 mod containers;
 mod faults;
 mod invariants;
+mod leases;
 mod loans;
 mod promises;
 mod world;
@@ -40,7 +41,9 @@ enum Action {
     Read,
     RemoveContainer,
     RecreateNetwork,
-    ExpireLease,
+    ExpireLeases,
+    /// A phone gets a lease, or its lease ends.
+    TogglePhone,
     TimeOut,
     Recall,
     KillDocker,
@@ -53,10 +56,10 @@ enum Action {
     RemoveHost,
 }
 
-const WEIGHTS: [(Action, usize); 23] = [
+const WEIGHTS: [(Action, usize); 24] = [
     (Action::Advance, 13),
     (Action::AdvancePromptly, 12),
-    (Action::Toggle, 18),
+    (Action::Toggle, 17),
     (Action::WriteDisk, 8),
     (Action::FailWrite, 2),
     (Action::Commit, 7),
@@ -66,7 +69,8 @@ const WEIGHTS: [(Action, usize); 23] = [
     (Action::Read, 2),
     (Action::RemoveContainer, 3),
     (Action::RecreateNetwork, 1),
-    (Action::ExpireLease, 1),
+    (Action::ExpireLeases, 1),
+    (Action::TogglePhone, 1),
     (Action::TimeOut, 2),
     (Action::Recall, 2),
     (Action::KillDocker, 2),
@@ -103,7 +107,8 @@ fn run(world: &mut World, (action, host, pick): Step) {
         Action::Read => world.read(host, pick % world.claims.len()),
         Action::RemoveContainer => world.remove_container(host, pick % CONTAINERS),
         Action::RecreateNetwork => world.recreate_network(host),
-        Action::ExpireLease => world.expire_lease(host),
+        Action::ExpireLeases => world.expire_leases(host),
+        Action::TogglePhone => world.toggle_phone(),
         Action::TimeOut => world.time_out(host),
         Action::Recall => world.recall(pick % world.claims.len(), host == 0),
         Action::KillDocker => world.kill_docker(host),
@@ -134,12 +139,13 @@ proptest! {
     #[test]
     fn addresses_are_unique_stable_and_never_leaked(
         pool in 1..8_usize,
-        history in prop::collection::vec((0..37_800_usize).prop_map(decode), 0..200),
+        history in prop::collection::vec((0..33_600_usize).prop_map(decode), 0..200),
     ) {
         let mut world = World::new(pool);
         for step in history {
             run(&mut world, step);
             world.assert_unique();
+            world.assert_leases();
             world.assert_allocator_agrees(step.1);
         }
         world.assert_no_leaks();

@@ -2,7 +2,8 @@
 
 use trunkline_ledger::Rank;
 
-use crate::containers::{ANONYMOUS, JOB, LEASED, Phase, STATIC};
+use crate::containers::{ANONYMOUS, JOB, Phase, STATIC};
+use crate::leases;
 use crate::world::{PLACES, World};
 
 /// The address that a container gets at its next start, unless another container is using it at that moment.
@@ -23,7 +24,8 @@ impl World {
 
         let is_service = slot.tenancy_of(&holder).is_some_and(|own| own.rank() == Rank::Stopped);
         let is_promised = is_service
-            && ![JOB, LEASED].contains(&container)
+            && container != JOB
+            && !leases::is_leased(container)
             && !self.has_several_addresses(host, container)
             && !state.was_recalled[address]
             && !self.is_shared(host, container, address);

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use model::NetworkId;
+use model::{MacAddr, NetworkId};
 use trunkline_ledger::{Effect, Input, Ledger, OwnClaim, Place, Proof, Recall, Record};
 
 use crate::allocator::Allocator;
-use crate::containers::{CONTAINERS, Container, Phase};
+use crate::containers::{CONTAINERS, Container, LEASED_JOB, LEASED_SERVICE, Phase};
 use crate::invariants;
 
 pub(crate) const HOSTS: usize = 3;
 /// How many addresses the DHCP server has. They follow the pool.
-pub(crate) const LEASES: usize = 2;
+pub(crate) const LEASES: usize = 6;
 const MAX_ADDRESSES: usize = 8 + LEASES;
 const FIRST_OCTET: u8 = 10;
 
@@ -114,8 +114,8 @@ pub(crate) struct World {
     pub(crate) hosts: [Host; HOSTS],
     /// The number of dynamic addresses.
     pub(crate) pool: usize,
-    /// The host to which the DHCP server has leased each of its addresses.
-    pub(crate) leases: [Option<usize>; LEASES],
+    /// The client to which the DHCP server has leased each of its addresses.
+    pub(crate) leases: [Option<MacAddr>; LEASES],
     pub(crate) claims: Vec<Stored>,
     pub(crate) revision: u64,
     pub(crate) backup: (Vec<Stored>, u64),
@@ -149,6 +149,10 @@ impl World {
                     self.hosts[host].allocator.apply(&effect);
                     continue;
                 }
+                Effect::ReleaseLeases(place, leases) => {
+                    self.release_lease(host, leases.v4.client.id, number(place.address));
+                    continue;
+                }
                 Effect::Save(_) | Effect::Forget(..) => {
                     local.push(effect);
                     continue;
@@ -164,7 +168,9 @@ impl World {
         if self.hosts[host].is_offline {
             return;
         }
-        self.claim_lease(host);
+        for container in [LEASED_SERVICE, LEASED_JOB] {
+            self.claim_lease(host, container);
+        }
         let due: Vec<String> = self.hosts[host].ledger.due().map(|slot| slot.place.key.clone()).collect();
         for key in due {
             let effects = self.handle(host, Input::Flush(key));

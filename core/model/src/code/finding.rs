@@ -165,7 +165,7 @@ finding_codes! {
             "Correct the cause that the message describes, then start the container, or remove it.";
         ContainerNetworkLost = "container_network_lost",
             "A container runs without one of its networks, which Docker removed from it after a failed start.",
-            "Connect the container to the network again, or recreate it.";
+            "Correct the cause that the message describes. The daemon then connects the container again.";
         InterfaceModified = "interface_modified",
             "A container's interface was renamed or reconfigured inside the container, or has lost a route.",
             "If the change was unintended, disconnect and reconnect the container.";

@@ -43,7 +43,7 @@ pub(super) fn across_hosts(player: &mut Player<'_>, hosts: &Hosts) -> Result<(),
         "web and the network are removed",
         &[],
     )?;
-    player.expect("all DHCP leases are released", server.leases().is_empty());
+    player.expect("web keeps its lease, in case it returns", server.leases().contains(" web "));
     player.expect_output("trunkline check", "no problems are found", &[])?;
     Ok(())
 }

@@ -28,7 +28,7 @@ fn dnsmasq_lease_configures_container() {
     let (_switch, router) = lan(&host);
     let options =
         ["--dhcp-option=option:mtu,1400", "--dhcp-option=option:dns-server,192.168.1.53", "--domain=home.arpa"];
-    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &options).unwrap();
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &options).unwrap();
     let mut fixture = TestHost::start(&host);
     fixture.create_with_warning(NETWORK);
     let subnets = fixture.json("network inspect lan")[0]["subnets"].clone();
@@ -44,19 +44,18 @@ fn dnsmasq_lease_configures_container() {
     let lease = &first["lease"];
     assert_eq!(
         (&lease["dns"], &lease["search"], &lease["seconds"]),
-        (&json!(["192.168.1.53"]), &json!(["home.arpa"]), &json!(120))
+        (&json!(["192.168.1.53"]), &json!(["home.arpa"]), &json!(3600))
     );
 
     // The lease survives a daemon restart without being renewed.
     fixture.daemon.restart().unwrap();
     assert_eq!(endpoint(&fixture, "web")["lease"], *lease);
-    // Only the removal releases the lease. The server has handled any earlier message once it has leased to `db`.
-    fixture.ok("stop web");
-    fixture.ok("run -d --net lan --name db sleep 600");
-    until!(server.leases().contains(" db "));
+    // Only a container that cannot return gives up its lease. The server has handled any earlier message by then.
+    fixture.ok("rm -f web");
+    let job = fixture.ok("run --rm --net lan ip -4 address show eth0");
+    assert!(job.contains("inet 192.168.1.1") && !job.contains(&address), "{job}");
+    until("the job's address is released", || server.leases().lines().count() == 1);
     assert!(server.leases().contains(" web "), "{}", server.leases());
-    fixture.ok("rm -f web db");
-    until("the address is released", || server.leases().is_empty());
     // A recreated container has the same DHCP identity, so it gets the same address.
     fixture.ok("run -d --net lan --name web sleep 600");
     assert_eq!(endpoint(&fixture, "web")["addresses"], first["addresses"]);
@@ -254,8 +253,8 @@ fn container_gets_slaac_and_dhcpv6_addresses() {
     let host = Host::new("host").unwrap();
     let (_switch, router) = lan(&host);
     router.add_address("eth0", "fd00:1::1/64").unwrap();
-    let options = ["--enable-ra", "--dhcp-range=fd00:1::100,fd00:1::1ff,slaac,64,2m"];
-    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &options).unwrap();
+    let options = ["--enable-ra", "--dhcp-range=fd00:1::100,fd00:1::1ff,slaac,64,1h"];
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &options).unwrap();
     let mut fixture = TestHost::start(&host);
     fixture.create_with_warning(&format!("-o accept_ra=true {NETWORK}"));
     fixture.ok("run -d --net lan --name web sleep 600");
@@ -274,8 +273,15 @@ fn container_gets_slaac_and_dhcpv6_addresses() {
     fixture.daemon.restart().unwrap();
     assert_eq!(endpoint(&fixture, "web")["lease6"], leased);
     fixture.check();
+
+    // The DHCPv6 lease is kept with the other one, and released with it.
     fixture.ok("rm -f web");
-    until("the address is released", || !server.leases().contains(&address));
+    fixture.ok("run -d --net lan --name web sleep 600");
+    until("the address returns", || endpoint(&fixture, "web")["lease6"]["address"] == leased["address"]);
+    fixture.ok("rm -f web");
+    fixture.ok("run -d --net lan --name web --ip 192.168.1.50 sleep 600");
+    until("the address is released", || !server.leases().contains(leased["address"].as_str().unwrap()));
+    fixture.ok("rm -f web");
     fixture.ok("network rm lan");
 }
 
@@ -356,7 +362,7 @@ fn server_behind_relay_is_reachable() {
     office.add_address("eth0", "10.0.0.2/24").unwrap();
     office.run("ip", ["route", "add", "default", "via", "10.0.0.1"]).unwrap();
     router.run("sysctl", ["-w", "net.ipv4.ip_forward=1"]).unwrap();
-    let server = DhcpServer::dnsmasq(&office, "192.168.1.100,192.168.1.110,255.255.255.0,2m", &[]).unwrap();
+    let server = DhcpServer::dnsmasq(&office, "192.168.1.100,192.168.1.110,255.255.255.0,1h", &[]).unwrap();
     let _relay = DhcpServer::relay(&router, "192.168.1.1", "10.0.0.2").unwrap();
     let fixture = TestHost::start(&host);
     fixture.create_with_warning(NETWORK);
@@ -364,8 +370,9 @@ fn server_behind_relay_is_reachable() {
     fixture.ok("exec web ping -c 1 10.0.0.2");
     assert!(server.leases().contains(" web "), "{}", server.leases());
     fixture.check();
+    fixture.ok("run --rm --net lan ping -c 1 10.0.0.2");
+    until("the job's address is released", || server.leases().lines().count() == 1);
     fixture.ok("rm -f web");
-    until("the address is released", || server.leases().is_empty());
     fixture.ok("network rm lan");
 }
 

@@ -450,7 +450,7 @@ fn dhcp_routes_yield_to_other_networks_of_container() {
 #[test]
 fn dhcp_network_leases_and_releases_address() {
     let (host, router) = lan();
-    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &["--no-ping"]).unwrap();
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &["--no-ping"]).unwrap();
     let node = DockerHost::start(&host);
     let create = "network create -d trunkline-macvlan -o parent=eth0 -o dhcp=true";
     node.assert_fails(&format!("{create} --subnet 192.168.1.0/24 no"), &["--ipam-driver trunkline"]);
@@ -484,8 +484,10 @@ fn dhcp_network_leases_and_releases_address() {
     node.ping("c1", "192.168.1.254");
     node.docker("rm -f c1");
     node.docker("network rm second");
+    // Removed containers may be recreated, unless they ran with `--rm`.
     node.docker("rm -f c0 pinned");
-    until("the addresses are released", || !server.leases().contains("02:11:22:33:44:"));
+    node.docker("run --rm --net leased --mac-address 02:11:22:33:44:77 busybox sleep 1");
+    until("the job's address is released", || !server.leases().contains("02:11:22:33:44:77"));
     node.docker("network rm leased joined3");
-    until!(server.leases().is_empty());
+    assert_eq!(server.leases().matches(" 02:11:22:33:44:").count(), 2, "{}", server.leases());
 }

@@ -1,6 +1,6 @@
 //! Tests of the Docker plugin protocol without dockerd, including retried requests and daemon crashes.
 
-mod docker29;
+mod recording;
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -95,7 +95,9 @@ fn run_lifecycle(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
         "Interface": { "Address": "10.1.0.7/24", "AddressIPv6": "", "MacAddress": "" } });
     let endpoint = plugins.call(MACVLAN, "NetworkDriver.CreateEndpoint", endpoint);
     assert_eq!(endpoint["Interface"], json!({ "MacAddress": "02:42:0a:01:00:07" }), "supplied fields must be omitted");
-    assert!(plugins.expect_error(IPAM, "IpamDriver.RequestAddress", &address).contains("[address_in_use]"));
+    let mut rival = address.clone();
+    rival["Options"]["com.docker.network.endpoint.name"] = "rival".into();
+    assert!(plugins.expect_error(IPAM, "IpamDriver.RequestAddress", &rival).contains("[address_in_use]"));
     let socket = plugins.daemon.run_dir().join("public.sock").display().to_string();
     let names = host.run("curl", ["-s", "--unix-socket", &socket, "http://daemon/v1/names"]).unwrap().stdout;
     assert_eq!(serde_json::from_str::<Value>(&names).unwrap()[0]["aliases"], json!(["web"]));

@@ -193,9 +193,9 @@ fn macvlan_containers_reach_lan_and_release_addresses() {
 }
 
 #[test]
-fn dhcp_network_leases_and_releases_address() {
+fn dhcp_network_leases_and_keeps_address() {
     let (_switch, host, router) = lan();
-    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &[]).unwrap();
     let fixture = PodmanFixture::start(&host, &[]);
     fixture.ok("network create -d trunkline-macvlan -o parent=eth0 leased");
     assert_eq!(fixture.json("network inspect leased")[0]["ipam_options"], json!({"driver": "dhcp"}));
@@ -208,10 +208,14 @@ fn dhcp_network_leases_and_releases_address() {
     fixture.ok("restart -t 0 a");
     let again = fixture.network_of("a", "leased");
     assert_eq!((&again["IPAddress"], &again["MacAddress"]), (&known["IPAddress"], &known["MacAddress"]));
+    // So does a recreated one. The server has handled any earlier message once it has leased to `b`.
     fixture.ok("rm -f -t 0 a");
-    // Podman does not report removals.
-    fixture.daemon.ok(["network", "rm", "--force", "leased"]).unwrap();
-    until("the address is released", || server.leases().is_empty());
+    fixture.run("b", "--network leased");
+    until!(server.leases().contains(" b "));
+    assert!(server.leases().contains(" a "), "{}", server.leases());
+    fixture.run("a", "--network leased");
+    assert_eq!(fixture.network_of("a", "leased")["IPAddress"], known["IPAddress"]);
+    fixture.ok("rm -f -t 0 a b");
 }
 
 /// Containers must use Trunkline's DNS server without a `--dns` flag.

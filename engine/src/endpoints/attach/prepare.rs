@@ -6,7 +6,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use ledger::Holder;
 use model::{Attachment, Endpoint, EndpointId, Network};
 
-use crate::addresses::reuse::Needs;
+use crate::addresses::previous::Previous;
 use crate::addresses::shortage::Shortage;
 use crate::addresses::{failover, recall, reuse};
 use crate::context::{Context, this_host};
@@ -194,7 +194,6 @@ pub(super) fn acquire_addresses(
     let advance = workload.handoff.as_ref().and_then(|handoff| handoff.lease.as_ref());
     let static_ip = static_address::requested(network, &request);
     let is_leased = network.settings.dhcp && static_ip.is_none();
-    let needs_identity = is_leased && request.mac.is_none() && advance.is_none();
     if let Some(HandoffRequest { assigned, .. }) = &workload.handoff {
         // The DHCP manager probes leased addresses.
         let unleased = if is_leased { None } else { assigned.addr };
@@ -203,9 +202,12 @@ pub(super) fn acquire_addresses(
         check_address_conflicts(cx, managers, network, &request)?;
     }
 
-    let needs = Needs { addresses: workload.assigned().is_none(), identity: needs_identity };
-    reuse::prepare(cx, managers, network, &mut request, needs);
+    request.previous = Previous::of(&cx.registry.lock(), network, &request);
+    if workload.assigned().is_none() {
+        reuse::prepare(cx, managers, network, &request);
+    }
     if let Some(address) = static_ip {
+        managers.dhcp.release_own_leases(cx, network, &request);
         managers.dhcp.route_static(cx, network, address, &mut request)?;
         return Ok((request, None));
     }

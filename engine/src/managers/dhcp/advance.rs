@@ -5,11 +5,12 @@
 
 use std::net::Ipv4Addr;
 
-use model::{MacAddr, NetworkId};
+use model::{Lease, MacAddr, Network};
 
-use crate::context::{Context, system};
+use crate::addresses::choice;
+use crate::context::Context;
 use crate::managers::dhcp::lease::{Advance, HeldLease};
-use crate::managers::dhcp::{DhcpManager, last_lease};
+use crate::managers::dhcp::{DhcpManager, kept};
 
 impl DhcpManager {
     /// Records the advance of Docker's network `id`. There is at most one, because Docker creates endpoints in turn.
@@ -38,21 +39,19 @@ impl DhcpManager {
             }
         }
     }
-
-    /// Returns the valid lease that a stopped client has for `address`, which is what a restart leaves of an advance.
-    pub(crate) fn kept_lease(&self, cx: &Context, network: &NetworkId, address: Ipv4Addr) -> Option<HeldLease> {
-        let leases = last_lease::last_leases(cx).ok()?;
-        let (_, last) = leases.into_iter().find(|(id, last)| id == network && last.lease.address.addr() == address)?;
-
-        let is_stopped = self.stopped.lock().contains_key(&(network.clone(), last.lease.client.id));
-        if !is_stopped || last.lease.expires_at().is_some_and(|end| end <= system::now()) {
-            return None;
-        }
-        Some(HeldLease::new(last.lease))
-    }
 }
 
-/// Returns whether `client` has had a lease on `network`.
-pub(crate) fn is_known_client(cx: &Context, network: &NetworkId, client: MacAddr) -> bool {
-    last_lease::last_lease(cx, network, client).is_ok_and(|last| last.is_some())
+/// Returns the lease that the ledger keeps on `address`, which is all a restart leaves of a returning client's advance.
+pub(crate) fn lost_advance(cx: &Context, network: &Network, address: Ipv4Addr) -> Option<HeldLease> {
+    let registry = cx.registry.lock();
+    let (leases, _) = kept::slot_at(&registry, network, address).filter(|slot| slot.is_idle())?.kept_leases()?;
+    // No server may have confirmed it.
+    Some(HeldLease::new(Lease { renew_after: 0, ..leases.v4.clone() }))
+}
+
+/// Returns whether a container has had the client identifier `client` on `network`.
+pub(crate) fn is_known_client(cx: &Context, network: &Network, client: MacAddr) -> bool {
+    let registry = cx.registry.lock();
+    kept::slot_of(&registry, network, client).is_some()
+        || choice::assignments(&registry, network).any(|(old, _)| old.mac == Some(client))
 }

@@ -70,6 +70,7 @@ impl DhcpManager {
 
         let differs = parent.connected != lan.parent.connected || !parent.subnets.is_subset(&lan.parent.subnets);
         if parent.connected.is_some() && differs {
+            self.silence.lock().remove(&network.id);
             lan.has_changed = true;
             cx.threads.signal.wake();
         }

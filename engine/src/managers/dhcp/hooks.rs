@@ -12,15 +12,14 @@ use model::{Endpoint, EndpointId, Network, NetworkId, Subject};
 use crate::Error;
 use crate::context::Context;
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::{DhcpManager, DynamicAddresses, last_lease};
+use crate::managers::dhcp::{DhcpManager, DynamicAddresses, kept};
 use crate::managers::dns::{LeasedDns, Leases};
 use crate::managers::{Manager, Repair};
 
 impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
         self.load_settings(cx)?;
-        self.load_leases(cx)?;
-        self.load_stopped(cx)
+        self.load_leases(cx)
     }
 
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
@@ -28,6 +27,7 @@ impl Manager for DhcpManager {
         let context = Arc::clone(cx);
         cx.threads.spawn("dhcp", move || {
             repeat(&context, || {
+                manager.release_ended(&context);
                 manager.confine_all(&context);
                 manager.renew_leases(&context)
             });
@@ -47,26 +47,16 @@ impl Manager for DhcpManager {
             cx.threads.signal.wake();
         }
 
+        self.follow_server(network, endpoint);
         let Some(held) = self.lease(&endpoint.id) else { return };
         self.watch_lan(cx, network);
         if !held.is_unconfirmed() {
             self.remember_lease_settings(cx, &network.id, &held.lease);
         }
 
-        match last_lease::last_lease(cx, &network.id, held.lease.client.id) {
-            Ok(Some(last)) => {
-                if let Some(lease) = last.lease6 {
-                    self.resume_lease6(cx, network, endpoint, lease);
-                }
-            }
-            Ok(None) => {
-                self.endpoints.lock().entry(endpoint.id.clone()).or_default().is_first_run = true;
-                self.make_room(cx, network);
-            }
-            Err(error) => tracing::warn!(%error, "failed to read the previous DHCP lease"),
+        if let Some(lease) = kept::of_client(cx, network, held.lease.client.id).and_then(|leases| leases.v6) {
+            self.resume_lease6(cx, network, endpoint, lease);
         }
-
-        last_lease::remember_lease(cx, &network.id, &held.lease);
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
@@ -78,23 +68,18 @@ impl Manager for DhcpManager {
         self.lans.lock().remove(&network.id);
         self.forget_settings(cx, |id| *id == network.id)?;
         self.end_advances(cx, |_, advance| advance.network.id == network.id);
-        self.release_network(cx, network);
-        last_lease::forget(cx, |id| *id == network.id)?;
         Ok(())
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
         if !dry_run && !cx.registry.lock().sync.first_pending() {
             self.forget_settings(cx, |id| is_network_removed(cx, id))?;
-            for client in last_lease::forget(cx, |id| is_network_removed(cx, id))? {
-                self.stopped.lock().remove(&client);
-            }
         }
         self.collect_subnets(cx, dry_run)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        self.end_lease(cx, network, &endpoint.id, Some(endpoint))
+        self.end_lease(cx, network, &endpoint.id)
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {

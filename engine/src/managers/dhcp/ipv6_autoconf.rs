@@ -419,6 +419,8 @@ mod tests {
             host.engine.cx.registry.lock().endpoints.get(&view.unwrap().id).unwrap().clone()
         };
         let has_both = |endpoint: &Endpoint| host.addresses(endpoint) == ["10.9.0.100/24", "fd00:1::9/128"];
+        // A namespace that has run only once is not expected back.
+        host.detach(&start());
         let first = start();
         host.kernel.advertise(&Advertised {
             addresses: Vec::new(),

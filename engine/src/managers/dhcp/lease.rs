@@ -99,6 +99,14 @@ impl HeldLease {
         self.next.is_some_and(|next| next <= now || next.0 - now.0 > self.max_delay_ms())
     }
 
+    /// Returns the time until the lease is due, which is [`Duration::MAX`] if it is infinite.
+    pub(super) fn delay(&self, now: Timestamp) -> Duration {
+        if self.is_due(now) {
+            return Duration::ZERO;
+        }
+        self.next.map_or(Duration::MAX, |next| Duration::from_millis(next.0 - now.0))
+    }
+
     fn max_delay_ms(&self) -> u64 {
         (u64::from(self.lease.renew_after) * 1000).max(EXPIRED_RETRY_MS)
     }
@@ -175,7 +183,7 @@ mod tests {
     fn lease_is_due_once_after_clock_is_set_back() {
         let mut held = HeldLease::new(lease(3600));
         assert!(!held.is_due(held.lease.since));
-        assert!(held.is_due(Timestamp(0)));
+        assert_eq!(held.delay(Timestamp(0)), Duration::ZERO);
         held.postpone(Timestamp(0));
         assert!(!held.is_due(Timestamp(0)));
         assert!(held.is_due(Timestamp(1_800_000)));

@@ -1,22 +1,17 @@
 //! The store keys of leases.
 
-use model::{EndpointId, Lease6, MacAddr, NetworkId};
+use model::{EndpointId, Lease6, NetworkId};
 
 use crate::managers::dhcp::lan_settings::LanSettings;
 use crate::managers::dhcp::lease::LeaseRecord;
 use crate::{Error, schema};
 
-pub(super) const LAST_LEASES: &str = "last-lease/";
 pub(super) const LEASES6: &str = "lease6/";
 pub(super) const LEASES: &str = "lease/";
 pub(super) const LAN_SETTINGS: &str = "lan-settings/";
 
 pub(super) fn lan_settings_key(network: &NetworkId) -> String {
     format!("{LAN_SETTINGS}{network}/")
-}
-
-pub(super) fn last_lease_key(network: &NetworkId, client: MacAddr) -> String {
-    format!("{LAST_LEASES}{network}/{}/", client.to_string().replace(':', ""))
 }
 
 pub(super) fn lease6_key(network: &NetworkId, endpoint: &EndpointId) -> String {
@@ -35,7 +30,7 @@ pub(super) fn parse_lease_key(key: &str) -> Option<(NetworkId, EndpointId)> {
 }
 
 /// Returns whether `key` is the key of a DHCP or DHCPv6 lease.
-pub(crate) fn is_lease_key(key: &str) -> bool {
+pub fn is_lease_key(key: &str) -> bool {
     key.starts_with(LEASES) || key.starts_with(LEASES6)
 }
 
@@ -45,7 +40,7 @@ pub(crate) fn validate_lease_record(key: &str, value: &[u8]) -> Result<(), Error
         schema::read::<LanSettings>(key, value)?;
     } else if key.starts_with(LEASES6) {
         schema::read::<Lease6>(key, value)?;
-    } else if key.starts_with(LEASES) || key.starts_with(LAST_LEASES) {
+    } else if key.starts_with(LEASES) {
         let record: LeaseRecord = schema::read(key, value)?;
         if !dhcp::is_host(record.lease.address) {
             return Err(Error::record(key, "the leased IP address is not a host address"));

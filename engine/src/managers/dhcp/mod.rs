@@ -6,9 +6,10 @@ mod client;
 mod confine;
 mod confirmation;
 mod hooks;
+mod identity;
 mod ipv6_autoconf;
+mod kept;
 mod lan_settings;
-mod last_lease;
 pub(crate) mod lease;
 mod lease6;
 pub(crate) mod lease_keys;
@@ -16,8 +17,10 @@ mod release;
 mod renewal;
 mod renewal_request;
 mod renumber;
+mod request;
 mod resume;
 mod routes;
+pub(crate) mod saved_leases;
 pub(crate) mod server_check;
 pub(crate) mod static_address;
 pub(crate) mod subnet;
@@ -26,7 +29,7 @@ mod watched_lan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use model::{Endpoint, EndpointId, MacAddr, NetworkId, Timestamp};
@@ -41,17 +44,19 @@ use crate::managers::host_access::HostAccessManager;
 use crate::managers::probe::ProbeManager;
 use crate::registry::Registry;
 
-/// Owns the leases of local endpoints, which are stored under `lease/`, `lease6/` and `last-lease/`.
+/// Owns the leases of local endpoints, which are stored under `lease/` and `lease6/`. Those of containers that are
+/// not running belong to the ledger.
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
     board: Arc<Board>,
     host_access: Arc<HostAccessManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
-    /// The clients that have leases but no endpoint, by network and client identifier.
-    stopped: Mutex<BTreeMap<(NetworkId, MacAddr), Stopped>>,
+    /// The client identifiers of the attaches that are in progress, by their future endpoints. No lease of theirs is
+    /// released, and the lock is held while a release is sent, so that it cannot overtake their requests.
+    starting: Mutex<BTreeMap<EndpointId, MacAddr>>,
     /// The addresses that await their endpoints, by Docker's network ID.
     advances: Mutex<BTreeMap<String, Advance>>,
-    /// How long returning clients have waited for each network's server since it last responded.
+    /// The longest time that a client has waited for each network's server since it last responded.
     silence: Mutex<BTreeMap<NetworkId, Duration>>,
     /// What each network's LAN looked like last.
     lans: Mutex<BTreeMap<NetworkId, WatchedLan>>,
@@ -61,6 +66,8 @@ pub(crate) struct DhcpManager {
     doubted_settings: Mutex<BTreeSet<NetworkId>>,
     /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
     subnet_claims: Mutex<BTreeMap<(NetworkId, IpNet), String>>,
+    /// When the renewal thread began its latest pass, on the monotonic and on the system clock.
+    last_pass: Mutex<Option<(Instant, Timestamp)>>,
     /// When the DHCPv6 thread last read the interfaces of all endpoints.
     last_full_pass6: Mutex<Option<Timestamp>>,
 }
@@ -71,18 +78,6 @@ struct DynamicAddresses {
     lease6: Option<HeldLease6>,
     /// The addresses from router advertisements, as last observed.
     advertised: Vec<IpNet>,
-    /// Whether the host had never seen the client before this endpoint.
-    is_first_run: bool,
-}
-
-/// A client whose container has stopped, and whose leases are not released.
-struct Stopped {
-    /// The ID by which the removal of the container is reported.
-    container: Option<String>,
-    /// How long the container ran, in milliseconds, if that was its first run and it has no static MAC address.
-    only_run: Option<u64>,
-    /// Whether the container was removed automatically, or its runtime does not report removals.
-    may_be_removed: bool,
 }
 
 impl DhcpManager {
@@ -92,28 +87,29 @@ impl DhcpManager {
             board,
             host_access,
             endpoints: Mutex::default(),
-            stopped: Mutex::default(),
+            starting: Mutex::default(),
             advances: Mutex::default(),
             silence: Mutex::default(),
             lans: Mutex::default(),
             lan_settings: Mutex::default(),
             doubted_settings: Mutex::default(),
             subnet_claims: Mutex::default(),
+            last_pass: Mutex::default(),
             last_full_pass6: Mutex::default(),
         }
     }
 
     /// Returns the client identifiers of the leases that local endpoints hold or are about to get.
-    pub(crate) fn client_ids(&self) -> Vec<MacAddr> {
-        let mut ids = Vec::new();
-        for advance in self.advances.lock().values() {
-            if let Some((_, held)) = &advance.lease {
-                ids.push(held.lease.client.id);
-            }
-        }
+    fn client_ids(&self) -> BTreeSet<MacAddr> {
+        self.client_ids_with(&self.starting.lock())
+    }
+
+    /// Like [`Self::client_ids`], for a caller that has locked `starting`.
+    fn client_ids_with(&self, starting: &BTreeMap<EndpointId, MacAddr>) -> BTreeSet<MacAddr> {
+        let mut ids: BTreeSet<MacAddr> = starting.values().copied().collect();
         for addresses in self.endpoints.lock().values() {
             if let Some(held) = &addresses.lease {
-                ids.push(held.lease.client.id);
+                ids.insert(held.lease.client.id);
             }
         }
         ids
@@ -139,6 +135,13 @@ impl DhcpManager {
 
     fn silence(&self, network: &NetworkId) -> Duration {
         self.silence.lock().get(network).copied().unwrap_or_default()
+    }
+
+    /// Records that a client has waited for `time` without a response from the network's server.
+    fn extend_silence(&self, network: &NetworkId, time: Duration) {
+        let mut silence = self.silence.lock();
+        let known = silence.entry(network.clone()).or_default();
+        *known = time.max(*known);
     }
 
     fn lease(&self, id: &EndpointId) -> Option<HeldLease> {

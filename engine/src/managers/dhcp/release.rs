@@ -1,259 +1,177 @@
-//! Decides when leases are returned to their servers.
+//! Returns leases to their servers.
 //!
-//! A detach does not show whether a container was stopped or removed, so its leases stay with the server, as those of
-//! a machine that is switched off do (RFC 2131 section 3.2). They are released only when:
-//!
-//! - the user removes the container or its network,
-//! - the container is rootless, because its user could otherwise drain the server's pool,
-//! - nothing could identify the container again, or its first attach failed,
-//! - they keep a container from getting the address that it requests, or
-//! - a new client takes the place of one that has probably been removed (see [`DhcpManager::make_room`]).
+//! A container's leases stay with the server while it is stopped or being recreated, as those of a machine that is
+//! switched off do (RFC 2131 section 3.2). The ledger keeps them, and ends them when the container is no longer
+//! expected back. This module sends the releases, and tells the ledger which leases are in a new client's way.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use ledger::Holder;
-use model::{Endpoint, EndpointId, Lease, Lease6, MacAddr, Network, Runtime};
-use store::Txn;
+use ledger::{Holder, Input, Leases, Place, Rank, Slot};
+use model::{EndpointId, Lease, MacAddr, Network};
 
+use crate::addresses::{claims, slots};
 use crate::context::{Context, system};
+use crate::endpoints::request::EndpointRequest;
 use crate::interfaces::lan;
-use crate::managers::dhcp::last_lease::LastLease;
-use crate::managers::dhcp::lease::LeaseRecord;
-use crate::managers::dhcp::{DhcpManager, Stopped, client, last_lease, lease_keys};
-use crate::schema::access;
+use crate::managers::dhcp::{DhcpManager, client, kept, saved_leases};
+use crate::registry::Registry;
 use crate::{Error, schema};
 
-/// The number of leases that each network keeps for containers that ran only once and may have been removed.
-const SPARE_LEASES: usize = 4;
-
 impl DhcpManager {
-    /// Loads the stopped clients at startup. None of them is displaced, because their containers may be about to start.
-    pub(super) fn load_stopped(&self, cx: &Context) -> Result<(), Error> {
-        let running = self.client_ids();
-        let mut clients = BTreeMap::new();
-        for (network, last) in last_lease::last_leases(cx)? {
-            let client = last.lease.client.id;
-            if !last.is_released && !running.contains(&client) {
-                let stopped = Stopped { container: last.container, only_run: None, may_be_removed: false };
-                clients.insert((network, client), stopped);
-            }
-        }
-
-        *self.stopped.lock() = clients;
-        Ok(())
-    }
-
-    /// Ends the use of the leases of endpoint `id`, whose interfaces were removed. `endpoint` is `None` if it was never
-    /// registered or its record is gone.
-    pub(super) fn end_lease(
-        &self,
-        cx: &Context,
-        network: &Network,
-        id: &EndpointId,
-        endpoint: Option<&Endpoint>,
-    ) -> Result<(), Error> {
-        let is_first_run = self.endpoints.lock().remove(id).is_some_and(|held| held.is_first_run);
+    /// Ends the use of the leases of endpoint `id`, whose interfaces were removed, and releases them unless the ledger
+    /// has taken them over.
+    pub(super) fn end_lease(&self, cx: &Context, network: &Network, id: &EndpointId) -> Result<(), Error> {
+        self.starting.lock().remove(id);
+        self.endpoints.lock().remove(id);
         if !network.settings.dhcp {
             return Ok(());
         }
 
-        let key = lease_keys::lease_key(&network.id, id);
-        let key6 = lease_keys::lease6_key(&network.id, id);
-        let get = |key: &str| cx.local.get(key).map_err(Error::store("read", key));
-        let lease6: Option<Lease6> = match get(&key6)? {
-            Some(entry) => Some(schema::read(&entry.key, &entry.value)?),
-            None => None,
-        };
-        let entry = get(&key)?;
-        let mut txn = Txn::new().delete(key).delete(key6);
-        let Some(entry) = entry else {
-            if let Some(lease6) = lease6 {
-                access::commit_to(&*cx.local, "delete the lease for", lease6.address, txn)?;
-            }
-            return Ok(());
-        };
-
-        let LeaseRecord { lease, .. } = schema::read(&entry.key, &entry.value)?;
-
-        let address = lease.address;
-        let client = lease.client.id;
-        // Concurrent attaches with the same name share a lease. Leave it alone if the other attach succeeded.
-        if !self.client_ids().contains(&client) {
-            if let Some(previous) = last_lease::last_lease(cx, &network.id, client)?
-                && endpoint.is_none_or(keeps_lease)
-            {
-                let container = endpoint.and_then(container_of).or(previous.container);
-                let last = LastLease { lease, lease6: lease6.or(previous.lease6), container, is_released: false };
-                let stopped = stopped(&last, endpoint, is_first_run);
-                self.stopped.lock().insert((network.id.clone(), client), stopped);
-                txn = last.put(txn, &network.id);
-            } else {
-                send_release(cx, network, &lease, lease6.as_ref())?;
-                txn = txn.delete(lease_keys::last_lease_key(&network.id, client));
-            }
+        if let Some(leases) = saved_leases::read(cx, network, id)? {
+            end_unless_kept(&mut cx.registry.lock(), network, leases);
         }
-        access::commit_to(&*cx.local, "delete the lease for", address, txn)
+        self.release_ended(cx);
+        saved_leases::delete(cx, network, id)
     }
 
     /// Ends the use of the lease of a failed attach. On error, logs a warning and leaves the lease for the next
     /// startup.
     pub(crate) fn end_unused_lease(&self, cx: &Context, network: &Network, id: &EndpointId) {
-        if let Err(error) = self.end_lease(cx, network, id, None) {
+        if let Err(error) = self.end_lease(cx, network, id) {
             tracing::warn!(network = %network.name, %error, "failed to clean up the DHCP lease");
         }
     }
 
-    /// Releases the leases of a container or sandbox that was removed.
-    ///
-    /// A removal that is automatic (`--rm`), or part of a shutdown or boot, only lets them be displaced. That is how
-    /// service managers stop containers.
-    pub(crate) fn container_removed(&self, cx: &Context, id: &str, is_automatic: bool) {
-        // The deletion of the namespace may have started a detach that is still in progress.
-        let leased: Vec<EndpointId> = self.endpoints.lock().keys().cloned().collect();
-        for endpoint in &leased {
-            let is_departing = !cx.registry.lock().endpoints.contains_key(endpoint);
-            if is_departing {
-                drop(cx.locks.endpoint(endpoint));
-            }
-        }
-
-        let mut clients = Vec::new();
-        for (client, stopped) in &mut *self.stopped.lock() {
-            if stopped.container.as_deref() == Some(id) {
-                stopped.may_be_removed = true;
-                clients.push(client.clone());
-            }
-        }
-        if is_automatic || clients.is_empty() || !system::is_fully_running() {
+    /// Sends a release for each lease that has ended, unless its client has started again. After a failure, the lease
+    /// just expires.
+    pub(crate) fn release_ended(&self, cx: &Context) {
+        let starting = self.starting.lock();
+        let ended = std::mem::take(&mut cx.registry.lock().ended_leases);
+        if ended.is_empty() {
             return;
         }
 
-        for (network, client) in clients {
-            let network = cx.registry.lock().networks.get(&network).cloned();
-            if let Some(network) = network {
-                self.release_stopped(cx, &network, client);
+        let in_use = self.client_ids_with(&starting);
+        for (place, leases) in ended.iter().filter(|(_, leases)| !in_use.contains(&leases.v4.client.id)) {
+            let Some(network) = network_of(&cx.registry.lock(), place) else { continue };
+            if let Err(error) = send_release(cx, &network, leases) {
+                tracing::warn!(network = %network.name, %error, "failed to release a DHCP lease");
             }
         }
     }
 
-    /// Releases the leases of all stopped clients of a network that is being removed, except during a shutdown or boot.
-    pub(super) fn release_network(&self, cx: &Context, network: &Network) {
-        let clients: Vec<MacAddr> =
-            self.stopped.lock().keys().filter(|(id, _)| *id == network.id).map(|(_, client)| *client).collect();
-        if !clients.is_empty() && system::is_fully_running() {
-            for client in clients {
-                self.release_stopped(cx, network, client);
-            }
-        }
-
-        self.stopped.lock().retain(|(id, _), _| *id != network.id);
-    }
-
-    /// Releases the leases of one stopped client in exchange for those of a new one, if the network has too many spare
-    /// leases. Throwaway containers would otherwise drain the server's pool. The client with the shortest run goes
-    /// first.
-    pub(super) fn make_room(&self, cx: &Context, network: &Network) {
-        let spare: Vec<(u64, MacAddr)> = self
-            .stopped
-            .lock()
-            .iter()
-            .filter(|((id, _), stopped)| *id == network.id && stopped.may_be_removed)
-            .filter_map(|((_, client), stopped)| Some((stopped.only_run?, *client)))
-            .collect();
-
-        if spare.len() > SPARE_LEASES
-            && let Some((_, client)) = spare.iter().min()
-        {
-            self.release_stopped(cx, network, *client);
-        }
-    }
-
-    /// Releases the stopped clients' leases that would keep the server from granting `address` to `client`: its own
-    /// lease on another address, and another client's on this one.
-    pub(super) fn release_obstacles(
+    /// Releases the leases that are in the way of `client`, which is about to ask for one on behalf of `request`.
+    pub(super) fn make_way(
         &self,
         cx: &Context,
         network: &Network,
+        request: &EndpointRequest,
         client: MacAddr,
-        address: Ipv4Addr,
-    ) -> Result<(), Error> {
-        let own = last_lease::last_lease(cx, &network.id, client)?;
-        if own.is_some_and(|last| !last.is_released && last.lease.address.addr() == address) {
-            return Ok(());
+        preferred: Option<Ipv4Addr>,
+    ) {
+        let registry = cx.registry.lock();
+        let mut keys = Vec::new();
+        if let Some(address) = request.options.ip {
+            keys = kept::in_the_way(&registry, network, client, address);
         }
 
-        for (id, last) in last_lease::last_leases(cx)? {
-            let is_same_client = last.lease.client.id == client;
-            let is_same_address = last.lease.address.addr() == address;
-            if id == network.id && is_same_client != is_same_address {
-                self.release_stopped(cx, network, last.lease.client.id);
+        if kept::slot_of(&registry, network, client).is_none() {
+            // A server does not give a reserved address to a new MAC address while the old one has it.
+            keys.extend(own_leases(&registry, network, request));
+            let previous = preferred.and_then(|address| kept::slot_at(&registry, network, address));
+            if let Some(slot) = previous.filter(|slot| is_taken_by_job(slot, &request.holder())) {
+                keys.push(slot.place.key.clone());
+            }
+
+            if keys.is_empty()
+                && let Some(slot) = registry.ledger().surplus_lease(kept::is_on_lan(&registry, network), system::now())
+            {
+                keys.push(slot.place.key.clone());
             }
         }
-        Ok(())
+        drop(registry);
+        self.release(cx, keys);
     }
 
-    /// Releases the leases of `client`, unless it has started again. After a failure, they just expire.
-    pub(crate) fn release_stopped(&self, cx: &Context, network: &Network, client: MacAddr) {
-        // Keep the lock, so that the release cannot overtake the request of a container that is starting.
-        let mut stopped = self.stopped.lock();
-        if stopped.remove(&(network.id.clone(), client)).is_none() {
-            return;
+    /// Releases the leases that the container of `request` has had, because it now has a static address.
+    pub(crate) fn release_own_leases(&self, cx: &Context, network: &Network, request: &EndpointRequest) {
+        let keys = own_leases(&cx.registry.lock(), network, request);
+        self.release(cx, keys);
+    }
+
+    /// Releases the kept leases on the addresses `keys`, and any others that have ended.
+    pub(super) fn release(&self, cx: &Context, keys: Vec<String>) {
+        let has_changes = !keys.is_empty();
+        for key in keys {
+            cx.registry.lock().update_ledger(Input::ReleaseLeases(key));
         }
 
-        if let Err(error) = release_last_lease(cx, network, client) {
-            tracing::warn!(network = %network.name, %error, "failed to release a DHCP lease");
+        if has_changes {
+            claims::flush_or_defer(cx);
+        }
+        self.release_ended(cx);
+    }
+}
+
+/// Ends `leases`, which no endpoint uses, unless the ledger keeps them for a container that may return.
+pub(super) fn end_unless_kept(registry: &mut Registry, network: &Network, leases: Leases) {
+    let place = slots::place(network, leases.v4.address.addr().into());
+    let client = leases.v4.client.id;
+    let is_kept = kept::slot_of(registry, network, client).is_some_and(|slot| slot.place.address == place.address);
+    if !is_kept {
+        registry.ended_leases.retain(|(other, ended)| other.key != place.key || ended.v4.client.id != client);
+        registry.ended_leases.push((place, leases));
+    }
+}
+
+/// Returns the keys of the addresses that are still leased to the interface that `request` replaces.
+fn own_leases(registry: &Registry, network: &Network, request: &EndpointRequest) -> Vec<String> {
+    let holder = request.holder();
+    // The replicas of a group share their name.
+    let is_own = |old: &Holder| old.is_same(&holder) && old.ifname == holder.ifname && holder.container.group.is_none();
+
+    let mut keys = Vec::new();
+    for old in request.previous.iter().filter(|old| is_own(&old.holder)) {
+        if let Some(&IpAddr::V4(address)) = old.addresses.first()
+            && let Some(slot) = kept::slot_at(registry, network, address).filter(|slot| slot.user.is_none())
+            && slot.kept_leases().is_some_and(|(_, tenancy)| is_own(&tenancy.assignment.holder))
+        {
+            keys.push(slot.place.key.clone());
         }
     }
+    keys
 }
 
-/// Marks a client's latest leases as released, and returns them to their servers.
-fn release_last_lease(cx: &Context, network: &Network, client: MacAddr) -> Result<(), Error> {
-    let Some(LastLease { lease, lease6, .. }) = last_lease::last_lease(cx, &network.id, client)? else { return Ok(()) };
-
-    let released = LastLease { is_released: true, ..LastLease::new(lease.clone()) };
-    access::commit_to(&*cx.local, "record the release of", lease.address, released.put(Txn::new(), &network.id))?;
-    send_release(cx, network, &lease, lease6.as_ref())
+/// Returns whether a finished job has the lease on an address to which `owner` has the better right.
+fn is_taken_by_job(slot: &Slot, owner: &Holder) -> bool {
+    slot.is_owned_by(owner)
+        && slot.rank() > Rank::Finished
+        && slot.kept_leases().is_some_and(|(_, tenancy)| tenancy.rank() == Rank::Finished)
 }
 
-/// Returns whether to keep the lease for a later endpoint with the same DHCP identity.
-fn keeps_lease(endpoint: &Endpoint) -> bool {
-    let can_return = endpoint.owner.is_some() || endpoint.static_mac || Holder::of(endpoint).container.name.is_some();
-    can_return && !endpoint.container.rootless
-}
-
-/// Returns the ID by which the removal of the endpoint's container is reported.
-fn container_of(endpoint: &Endpoint) -> Option<String> {
-    match &endpoint.owner {
-        Some(owner) if owner.runtime == Runtime::Docker => endpoint.container.id.as_ref().map(ToString::to_string),
-        Some(_) => None,
-        None => endpoint.attachment.sandbox.as_ref().map(ToString::to_string),
+/// Returns a network through which the lease on `place` can be released. Its own may have been removed.
+///
+/// Returns `None` if another host has the address. A container takes its client identifier along when it moves there.
+fn network_of(registry: &Registry, place: &Place) -> Option<Network> {
+    if registry.addresses.is_remote_claim(&place.key) {
+        return None;
     }
+
+    let is_on_lan = |network: &&Network| schema::claim_key(network, place.address) == place.key;
+    registry.networks.get(&place.network).or_else(|| registry.networks.values().find(is_on_lan)).cloned()
 }
 
-fn stopped(last: &LastLease, endpoint: Option<&Endpoint>, is_first_run: bool) -> Stopped {
-    let only_run = match endpoint {
-        Some(endpoint) if is_first_run && !endpoint.static_mac => Some(system::now().0.abs_diff(endpoint.created.0)),
-        _ => None,
-    };
-    Stopped { container: last.container.clone(), only_run, may_be_removed: last.container.is_none() }
-}
-
-/// Releases `lease`, unless its client has run before and may return.
-pub(super) fn release_unless_kept(cx: &Context, network: &Network, lease: &Lease) -> Result<(), Error> {
-    let is_kept = last_lease::last_lease(cx, &network.id, lease.client.id)?.is_some_and(|last| !last.is_released);
-    if is_kept {
-        return Ok(());
-    }
-    send_release(cx, network, lease, None)
-}
-
-fn send_release(cx: &Context, network: &Network, lease: &Lease, lease6: Option<&Lease6>) -> Result<(), Error> {
+fn send_release(cx: &Context, network: &Network, leases: &Leases) -> Result<(), Error> {
     let Some(lan) = lan::lan_interface(cx, network) else { return Ok(()) };
-    if let Some(lease6) = lease6 {
+    if let Some(lease6) = &leases.v6 {
         let [_, xid @ ..] = client::xid()?.to_be_bytes();
         client::send_message(cx, &lan, dhcp::v6::release(lease6, xid));
     }
-    client::send_message(cx, &lan, dhcp::release(lease, client::xid()?));
+    client::send_message(cx, &lan, dhcp::release(&leases.v4, client::xid()?));
     Ok(())
+}
+
+/// Like [`end_unless_kept`], for an IPv4 lease that was never used.
+pub(super) fn end_unused(cx: &Context, network: &Network, lease: &Lease) {
+    end_unless_kept(&mut cx.registry.lock(), network, Leases { v4: lease.clone(), v6: None });
 }

@@ -4,11 +4,11 @@
 //! the problem. If a server assigns a different address, [`crate::managers::dhcp::renumber`] applies it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dhcp::Outcome;
 use ledger::Input;
-use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Problem, Timestamp};
+use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Problem};
 use store::Txn;
 
 use crate::addresses::slots;
@@ -18,13 +18,15 @@ use crate::interfaces::lan;
 use crate::managers::board::test_names;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::lease_keys::LEASES;
-use crate::managers::dhcp::{DhcpManager, acquire, client, last_lease, lease_keys, renewal_request, renumber, routes};
+use crate::managers::dhcp::{DhcpManager, client, lease_keys, renewal_request, renumber, routes, saved_leases};
 use crate::registry::Registry;
 use crate::schema::access;
 use crate::{Error, schema};
 
 /// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
 const MAX_CONCURRENT_RENEWALS: usize = 16;
+/// How far the system clock may fall behind between two passes without counting as set back.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
 impl DhcpManager {
     /// Loads the leases of local endpoints at startup, and ends any that an interrupted attach left behind.
@@ -54,7 +56,7 @@ impl DhcpManager {
             };
 
             match network {
-                Some(network) => self.end_lease(cx, &network, &endpoint, None)?,
+                Some(network) => self.end_lease(cx, &network, &endpoint)?,
                 None => {
                     access::commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?;
                 }
@@ -66,6 +68,7 @@ impl DhcpManager {
 
     /// Renews the leases that are due. Returns the delay until the next pass.
     pub(super) fn renew_leases(&self, cx: &Context) -> Duration {
+        self.follow_clock(cx);
         self.schedule_hostname_updates(cx);
         self.schedule_confirmations(cx);
         let due = self.due_leases(cx);
@@ -79,14 +82,32 @@ impl DhcpManager {
         });
 
         let now = system::now();
-        let horizon = Timestamp(now.0.saturating_add(MAX_SLEEP.as_secs() * 1000));
-        let next = self
-            .leased(&cx.registry.lock(), |held| held.is_due(horizon))
-            .iter()
-            .filter_map(|(_, held)| held.next)
-            .min();
-        let delay = next.map_or(MAX_SLEEP, |next| Duration::from_millis(next.0.saturating_sub(now.0)));
-        delay.clamp(Duration::from_secs(1), MAX_SLEEP)
+        let registry = cx.registry.lock();
+        let leased = self.leased(&registry, |held| held.delay(now) < MAX_SLEEP);
+        let delay = leased.iter().map(|(_, held)| held.delay(now)).min();
+        delay.unwrap_or(MAX_SLEEP).max(Duration::from_secs(1))
+    }
+
+    /// Makes all leases due if the system clock was set back. The server's clock was not, so they would expire.
+    fn follow_clock(&self, cx: &Context) {
+        let now = system::now();
+        let Some((instant, time)) = self.last_pass.lock().replace((Instant::now(), now)) else { return };
+        let expected = Duration::from_millis(time.0) + instant.elapsed();
+        if Duration::from_millis(now.0) + CLOCK_TOLERANCE >= expected {
+            return;
+        }
+
+        for addresses in self.endpoints.lock().values_mut() {
+            if let Some(held) = &mut addresses.lease
+                && held.next.is_some()
+            {
+                held.next = Some(now);
+            }
+            if let Some(held) = &mut addresses.lease6 {
+                held.next = now;
+            }
+        }
+        cx.threads.signal.wake();
     }
 
     /// Makes a lease due if its container has a new name, so that the server learns it. Docker reveals a name only
@@ -183,7 +204,6 @@ impl DhcpManager {
         if *outcome == Outcome::TimedOut(None) {
             self.board.suspect(test_names::DHCP_SERVER, network.id.as_str());
         } else {
-            self.silence.lock().remove(&network.id);
             self.record_response(cx, network);
         }
     }
@@ -227,11 +247,10 @@ impl DhcpManager {
 
 fn save_renewed_lease(cx: &Context, network: &Network, endpoint: &Endpoint, lease: &Lease) {
     tracing::debug!(endpoint = %endpoint.display_name(), address = %lease.address, "DHCP lease renewed");
-    if let Err(error) = acquire::save_lease(cx, network, &endpoint.id, lease, None) {
+    if let Err(error) = saved_leases::save(cx, network, &endpoint.id, lease, None) {
         // The lease is still valid on the server, and is renewed again after a restart.
         tracing::warn!(%error, "failed to save the renewed DHCP lease");
     }
-    last_lease::remember_lease(cx, &network.id, lease);
 }
 
 /// Emits the event for an endpoint whose lease has a new problem, or no longer has one.
@@ -341,6 +360,18 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn clock_that_is_set_back_by_minutes_does_not_postpone_a_renewal() {
+        let (host, endpoint, _server) = leased();
+        let started = system::now();
+        assert!(renew_at_age(&host, &endpoint, 1000).0.since < started);
+
+        let before_step = (Instant::now(), Timestamp(started.0 + 600_000));
+        *host.engine.managers.dhcp.last_pass.lock() = Some(before_step);
+        host.engine.cx.threads.signal.wake();
+        until!(host.engine.managers.dhcp.lease(&endpoint.id).unwrap().lease.since >= started);
+    }
+
+    #[test]
     fn expired_lease_keeps_address_although_container_answers_server_ping() {
         let (host, endpoint, server) = leased();
         server.lock().unwrap().leases.clear();
@@ -419,7 +450,7 @@ pub(crate) mod tests {
         let network = host.engine.cx.registry.lock().networks.get(&endpoint.network).unwrap().clone();
         let mut lease = host.engine.managers.dhcp.lease(&endpoint.id).unwrap().lease.clone();
         lease.since = Timestamp(system::now().0 - seconds * 1000);
-        acquire::save_lease(&host.engine.cx, &network, &endpoint.id, &lease, None).unwrap();
+        saved_leases::save(&host.engine.cx, &network, &endpoint.id, &lease, None).unwrap();
         server.lock().unwrap().received.clear();
         host.restart();
         until("the lease is resumed", || {

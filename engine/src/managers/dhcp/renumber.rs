@@ -15,7 +15,7 @@ use crate::context::events::EventKind;
 use crate::endpoints::{guards, persist};
 use crate::interfaces::{lan, links, namespaces};
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::{DhcpManager, acquire, client, routes, subnet};
+use crate::managers::dhcp::{DhcpManager, client, routes, saved_leases, subnet};
 use crate::managers::dns::server_link;
 use crate::{Error, Kind, schema};
 
@@ -53,7 +53,7 @@ impl DhcpManager {
             return Err(client::no_lease(&network.name, reason));
         }
 
-        acquire::save_lease(cx, network, &endpoint.id, &lease, Some(before))?;
+        saved_leases::save(cx, network, &endpoint.id, &lease, Some(before))?;
         self.set_lease(&endpoint.id, HeldLease::replacing(before.clone(), lease.clone()));
         self.finish_renumbering(cx, network, endpoint, before, &lease, false)?;
         Ok(lease)
@@ -72,7 +72,7 @@ impl DhcpManager {
         lease: Lease,
     ) -> Result<(), Error> {
         change_link(cx, network, endpoint, &with_lease(network, endpoint, &before, &lease), false)?;
-        acquire::save_lease(cx, network, &endpoint.id, &lease, Some(&before))?;
+        saved_leases::save(cx, network, &endpoint.id, &lease, Some(&before))?;
         self.set_lease(&endpoint.id, HeldLease::replacing(before, lease));
         Ok(())
     }
@@ -141,7 +141,7 @@ impl DhcpManager {
             client::send_message(cx, &lan, dhcp::decline(lease, xid));
         }
 
-        if let Err(error) = acquire::save_lease(cx, network, &endpoint.id, before, None) {
+        if let Err(error) = saved_leases::save(cx, network, &endpoint.id, before, None) {
             tracing::warn!(
                 endpoint = %endpoint.display_name(), %error,
                 "failed to delete a declined DHCP lease"

@@ -1,74 +1,138 @@
-//! Starts a returning client with its previous address when no server responds (RFC 2131 sections 3.2 and 3.7).
+//! Starts a client with an unconfirmed lease when no server responds (RFC 2131 sections 3.2 and 3.7).
 //!
-//! Runtimes start a container only once at boot, which may be long before the router is up.
+//! Runtimes start a container only once at boot, which may be long before the router is up. Even an expired lease is
+//! resumed, as dhclient does with a recorded one, because the clock is least reliable at boot.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use ledger::Holder;
-use model::{FindingCode, Lease, Network, Problem};
+use ipnet::Ipv4Net;
+use ledger::{Holder, Rank};
+use model::{Endpoint, FindingCode, Lease, Name, Network, Problem, Timestamp};
 
 use crate::addresses::recall;
 use crate::context::{Context, system};
 use crate::interfaces::host_ip;
-use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::{DhcpManager, last_lease, static_address, subnet};
+use crate::managers::dhcp::request::Acquisition;
+use crate::managers::dhcp::{DhcpManager, kept, static_address, subnet};
 
-/// Timeout for an exchange that may fail without harm. Servers can spend three seconds checking an address.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for one request to a server that has already been waited for.
-pub(super) const MIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a client with a valid lease waits. A server that has forgotten the lease ignores the request for a second,
+/// and can then spend three on checking the address.
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(6);
+/// The number of addresses that are probed for a client that has to start before its server.
+const MAX_PRESUMED: usize = 16;
 
-/// Returns whether the server still reserves the address. A clock that is behind the lease's start cannot tell.
-fn is_valid(last: &LastLease) -> bool {
-    !last.is_released && last.lease.expires_at().is_none_or(|end| (last.lease.since..end).contains(&system::now()))
+/// A DHCP server that is a container of this host, and is not running.
+pub(crate) struct StoppedServer {
+    pub(super) address: Ipv4Addr,
+    pub(crate) name: Option<Name>,
 }
 
-/// Returns how long a server must have been silent before `last` is resumed.
+/// Returns whether the server still reserves the address. A clock that is behind the lease's start cannot tell.
+fn is_valid(lease: &Lease) -> bool {
+    lease.expires_at().is_none_or(|end| (lease.since..end).contains(&system::now()))
+}
+
+/// Returns how long a server must have been silent before `lease` is resumed.
 ///
 /// Only a probe shows that the address of an invalid lease is free, so the switch port gets time to start forwarding.
-pub(super) fn silence_timeout(last: &LastLease, timeout: Duration) -> Duration {
-    if is_valid(last) { timeout.min(SHORT_TIMEOUT) } else { timeout }
+pub(super) fn silence_timeout(lease: &Lease, timeout: Duration) -> Duration {
+    if is_valid(lease) { timeout.min(SHORT_TIMEOUT) } else { timeout }
 }
 
 impl DhcpManager {
+    /// Returns the network's latest server, if that is a stopped container of this host.
+    pub(crate) fn stopped_server(&self, cx: &Context, network: &Network) -> Option<StoppedServer> {
+        let known = self.lan_settings.lock().get(&network.id).cloned().flatten();
+        let registry = cx.registry.lock();
+        let address = match known {
+            Some(settings) => settings.server,
+            None => kept::all(&registry, network).first()?.server,
+        };
+
+        let slot = kept::slot_at(&registry, network, address).filter(|slot| slot.is_idle())?;
+        let last = slot.tenancies().last().filter(|last| !last.is_hint())?;
+        if registry.addresses.is_remote_claim(&slot.place.key) {
+            return None;
+        }
+        Some(StoppedServer { address, name: last.assignment.holder.container.name.clone() })
+    }
+
+    /// Forgets that the network's server was silent, if `endpoint` is its container, which is starting.
+    pub(super) fn follow_server(&self, network: &Network, endpoint: &Endpoint) {
+        let Some(address) = endpoint.ep_iface.addr.map(|address| address.addr()) else { return };
+        if self.settings_for(&network.id, address).is_some_and(|settings| settings.server == address) {
+            self.silence.lock().remove(&network.id);
+        }
+    }
+
     /// Resumes a client's previous lease, unless its address is in use or the network's settings exclude it. The
     /// renewal thread confirms it as soon as a server responds.
-    pub(super) fn resume_lease(
-        &self,
-        cx: &Context,
-        network: &Network,
-        last: LastLease,
-        holder: Option<&Holder>,
-    ) -> Option<HeldLease> {
-        let is_valid = is_valid(&last);
-        let mut lease = last.lease;
+    pub(super) fn resume_lease(&self, acquisition: &Acquisition<'_>, lease: Lease) -> Option<HeldLease> {
+        let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
+        self.use_unconfirmed(acquisition, lease, reason)
+    }
+
+    /// Picks an address for a new client that keeps its `server` from starting, because Docker has queued the server's
+    /// container behind it. Waiting or failing would leave the LAN without the server.
+    ///
+    /// An address next to a leased one is probably in the pool. The server grants it within seconds, or another one.
+    pub(super) fn presume_lease(&self, acquisition: &Acquisition<'_>, server: &StoppedServer) -> Option<HeldLease> {
+        let Acquisition { cx, network, .. } = *acquisition;
+        // A client that requests an address must not start with another one.
+        acquisition.holder.as_ref()?;
+
+        let registry = cx.registry.lock();
+        let mut known = kept::all(&registry, network);
+        known.extend(self.leased(&registry, |_| true).into_iter().map(|(_, held)| held.lease));
+        known.retain(|lease| lease.server == server.address);
+        // The lowest and the highest address are the most likely to be reservations outside the pool.
+        known.sort_by_key(|lease| lease.address);
+        known.dedup_by_key(|lease| lease.address);
+        let model = known.get(known.len() / 2)?;
+
+        let following = model.address.hosts().filter(|address| *address > model.address.addr());
+        let is_unused = |address: &Ipv4Addr| {
+            kept::slot_at(&registry, network, *address).is_none_or(|slot| slot.is_idle() && slot.rank() == Rank::Gone)
+        };
+        let candidates: Vec<Ipv4Addr> = following.filter(is_unused).take(MAX_PRESUMED).collect();
+        drop(registry);
+
+        for address in candidates {
+            let address = Ipv4Net::new_assert(address, model.address.prefix_len());
+            let since = Timestamp(system::now().0.saturating_sub(1000));
+            let expired = Lease { address, since, seconds: 1, ..model.clone() };
+            let reason = format!("the container started before its DHCP server, which has yet to grant it {address}");
+            if let Some(held) = self.use_unconfirmed(acquisition, expired, reason) {
+                return Some(held);
+            }
+        }
+        None
+    }
+
+    /// Gives `lease` to the client of `acquisition` without a server, unless it is unusable. `reason` explains that.
+    fn use_unconfirmed(&self, acquisition: &Acquisition<'_>, mut lease: Lease, reason: String) -> Option<HeldLease> {
+        let Acquisition { cx, network, client, .. } = *acquisition;
         let policy = subnet::lease_policy(&network.settings, &network.subnets);
-        let is_allowed = policy.allow_other_subnets || network.subnet_of(lease.address.addr().into()).is_some();
-        if !is_allowed
-            || !policy.allows_server(lease.server)
-            || last_lease::is_superseded(cx, &network.id, &lease).ok()?
-        {
+        let may_learn = policy.allow_other_subnets || !network.ipv4();
+        let is_allowed = may_learn || network.subnet_of(lease.address.addr().into()).is_some();
+        if !is_allowed || !policy.allows_server(lease.server) {
             return None;
         }
 
         // A learned subnet is removed while its containers are stopped.
         let network = subnet::ensure_lease_subnet(cx, network, &lease).ok()?;
-        if self.find_conflict(cx, &network, &lease, holder).is_some() {
+        if self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref()).is_some() {
             return None;
         }
 
+        lease.client = client.clone();
         lease.routes.retain(|route| !policy.ignore_routes || route.destination.prefix_len() == 0);
         lease.renew_after = 0;
-        if last.is_released {
-            let age = u32::try_from(system::now().0.saturating_sub(lease.since.0) / 1000).unwrap_or(u32::MAX);
-            lease.seconds = lease.seconds.min(age).max(1);
-        }
 
-        let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
         tracing::warn!(network = %network.name, "{reason}");
-        let problem = (!is_valid).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
+        let problem = (!is_valid(&lease)).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
         Some(HeldLease { problem, next: Some(system::now()), ..HeldLease::new(lease) })
     }
 

@@ -13,7 +13,7 @@ use crate::interfaces::lan;
 use crate::managers::board::outcome::{Culprit, Fault, Outcome};
 use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
-use crate::managers::dhcp::{DhcpManager, client, release, subnet};
+use crate::managers::dhcp::{DhcpManager, client, release, resume, subnet};
 
 /// Time to wait for the response to a DHCPREQUEST, which covers one retransmission.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,9 +57,11 @@ impl DhcpManager {
             return Some(Outcome::Unknown("the request could not be sent".into()));
         };
         if responded {
+            self.silence.lock().remove(&network.id);
             return Some(Outcome::Passed);
         }
 
+        self.extend_silence(&network.id, resume::SHORT_TIMEOUT);
         let gateway = mac_filter::find_gateway(cx, &lan.parent, &network.subnets);
         let problem = client::silence_problem(cx, &lan, gateway);
         Some(Outcome::Failed(fault(&network, &lan, problem)))
@@ -67,6 +69,7 @@ impl DhcpManager {
 
     /// Records that a server has responded to a real request.
     pub(super) fn record_response(&self, cx: &Context, network: &Network) {
+        self.silence.lock().remove(&network.id);
         self.board.record(cx, test_names::DHCP_SERVER, network.id.as_str(), Instant::now(), Outcome::Passed);
     }
 
@@ -125,7 +128,8 @@ impl DhcpManager {
         }
         // The request may have revived a lease that a concurrent detach released.
         if !self.client_ids().contains(&lease.client.id) {
-            release::release_unless_kept(cx, network, lease).ok()?;
+            release::end_unused(cx, network, lease);
+            self.release_ended(cx);
         }
         Some(outcome? != dhcp::Outcome::TimedOut(None))
     }

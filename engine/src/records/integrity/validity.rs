@@ -54,7 +54,9 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::EVICTED => matches_key(schema::read::<Endpoint>(key, value)?.id.as_str()),
         schema::PENDING_POOLS => schema::read::<PendingPool>(key, value).map(drop),
         claim_record::RECORDS => {
-            let Place { key: claimed, address, .. } = schema::read::<Record>(key, value)?.place;
+            let record: Record = schema::read(key, value)?;
+            require(record.is_consistent(), "the record has a lease on another address")?;
+            let Place { key: claimed, address, .. } = record.place;
             let is_match = claim_record::record_key(&claimed) == key && schema::parse_claim(&claimed) == Some(address);
             require(is_match, "the record does not match its key")
         }

@@ -1,4 +1,4 @@
-//! A read-only client for the parts of the Docker Engine API that reveal names, labels and health.
+//! A client for the parts of the Docker Engine API that reveal names, labels and health, and connect a container.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -20,6 +20,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// its containers.
 const PING_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long Docker may take to connect a container, which includes its calls to this daemon.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an inspection must remain unanswered, while other requests are not, to show that its container is locked.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
 /// The URL-encoded filter `{"type":["container","network"],"event":["create","connect",...]}`.
@@ -129,16 +133,70 @@ impl Client {
         image: &str,
         labels: &BTreeMap<String, String>,
     ) -> io::Result<BTreeMap<String, String>> {
+        let inherited = self.inherited_labels(image, labels)?;
+        Ok(model::Labels::mark_inherited(labels, inherited.as_ref()))
+    }
+
+    /// Returns those of a container's `labels` that the `image` with this ID has too, or `None` if it is gone.
+    pub(super) fn inherited_labels(
+        &self,
+        image: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> io::Result<Option<BTreeMap<String, String>>> {
         // Podman can run a directory instead of an image.
         if labels.is_empty() || image.trim_start_matches("sha256:").is_empty() {
-            return Ok(labels.clone());
+            return Ok(Some(BTreeMap::new()));
         }
 
-        let inherited = match self.get::<ImageDetails>(&format!("/images/{image}/json")) {
-            Err(error) if error.kind() == ErrorKind::NotFound && self.socket.exists() => None,
-            found => Some(found?.config.labels),
+        let mut inherited = match self.get::<ImageDetails>(&format!("/images/{image}/json")) {
+            Err(error) if error.kind() == ErrorKind::NotFound && self.socket.exists() => return Ok(None),
+            found => found?.config.labels,
         };
-        Ok(model::Labels::mark_inherited(labels, inherited.as_ref()))
+        inherited.retain(|key, value| labels.get(key) == Some(value));
+        Ok(Some(inherited))
+    }
+
+    /// Connects a container to `network`, as `docker network connect` does.
+    pub(super) fn connect(&self, network: &str, request: &serde_json::Value) -> io::Result<()> {
+        let stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+
+        let path = format!("/networks/{network}/connect");
+        api::request(stream, &hyper::Method::POST, &path, request.to_string().as_bytes()).map(drop)
+    }
+
+    /// Returns whether `container` has joined `network` after `since`, according to Docker's last 256 events.
+    pub(super) fn has_joined(&self, container: &str, network: &str, since: SystemTime) -> io::Result<bool> {
+        let now = SystemTime::now();
+        let [since, until] = [since.min(now), now].map(|time| {
+            let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+            format!("{}.{:09}", time.as_secs(), time.subsec_nanos())
+        });
+        let body = self.get_bytes(&format!("{EVENTS}&since={since}&until={until}"))?;
+
+        for event in serde_json::Deserializer::from_slice(&body).into_iter() {
+            let Event { action, actor, .. } = event?;
+            let is_own = actor.id == network && actor.attributes.get("container").is_some_and(|id| id == container);
+            if is_own && action == "connect" {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether Docker is starting the container `name`, for which it holds its lock.
+    pub(super) fn is_starting(&self, name: &model::Name) -> io::Result<bool> {
+        let inspection = self.start_inspection(name)?;
+        self.containers(false)?;
+
+        let since = Instant::now();
+        while !inspection.is_answered() {
+            if since.elapsed() > LOCK_TIMEOUT {
+                return Ok(true);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(false)
     }
 
     /// Sends the request of [`Self::container`] without waiting for the response.
@@ -154,12 +212,16 @@ impl Client {
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
+        Ok(serde_json::from_slice(&self.get_bytes(path)?)?)
+    }
+
+    fn get_bytes(&self, path: &str) -> io::Result<Vec<u8>> {
         let stream = UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
 
         let mut body = Vec::new();
         api::get(stream, path)?.take(MAX_RESPONSE_BYTES).read_to_end(&mut body)?;
-        Ok(serde_json::from_slice(&body)?)
+        Ok(body)
     }
 
     fn track<T>(&self, result: io::Result<T>) -> io::Result<T> {

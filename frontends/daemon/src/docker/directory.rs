@@ -26,7 +26,7 @@ impl Directory {
         self.queued.insert(id.to_owned());
     }
 
-    pub(super) fn handle_event(&mut self, Event { object, action, actor }: &Event) {
+    pub(super) fn handle_event(&mut self, Event { object, action, actor, .. }: &Event) {
         match (object.as_str(), action.as_str()) {
             ("container", "rename" | "destroy") if self.published.contains(&actor.id) => self.queue(&actor.id),
             ("network", "connect" | "disconnect") => {

@@ -1,189 +1,186 @@
-//! Reports running containers from which Docker has removed a network.
+//! Connects a container again if Docker has removed a network from it.
 //!
 //! If a container fails to join a network, Docker 29 deletes the network from its configuration (`connectToNetwork` in
-//! moby), and later starts it without one. That looks just like `docker network disconnect`, so the daemon must notice
-//! the failure, and remember it across reboots.
+//! moby), and later starts it without one. That looks just like `docker network disconnect`, and the daemon may see
+//! nothing of the failure, because it or the relay was down. It therefore notes each start before Docker can fail, and
+//! keeps the note until it has seen that the container still has the network.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
 
-use engine::{Engine, UnjoinedEndpoint};
+use engine::Engine;
 use model::view::Finding;
 use model::{FindingCode, Subject};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::docker::client::Client;
-use crate::docker::objects::{ContainerDetails, Event};
+use crate::docker::notes::Notes;
+use crate::docker::objects::EndpointSettings;
 
-const FILE: &str = "docker-lost-networks.json";
+/// How long a start has to report its success before its container is inspected.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// The delay before Docker is asked again to connect a container that it has refused to.
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A network that a container has lost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Loss {
-    /// The container's ID.
+/// A container that has a network in its configuration, and is about to join it.
+#[derive(Debug, Serialize, Deserialize)]
+struct Start {
+    /// Docker's IDs of the container and the network.
     container: String,
-    container_name: String,
-    is_running: bool,
-    /// Docker's ID of the network.
     network: String,
-    network_name: String,
-    static_addresses: Vec<IpAddr>,
+    /// What the user has configured for the container on that network, as `EndpointConfig` in Docker's API.
+    settings: Value,
+    began: SystemTime,
 }
 
-impl Loss {
-    fn finding(&self) -> Finding {
-        let Self { container_name, network_name, .. } = self;
-        let mut command = "docker network connect".to_owned();
-        for address in &self.static_addresses {
-            let flag = if address.is_ipv4() { "--ip" } else { "--ip6" };
-            command.push_str(&format!(" {flag} {address}"));
-        }
-
-        let message = format!(
-            "the container runs without network {network_name}, which Docker removed from it after a failed start; \
-             hint: run `{command} {network_name} {container_name}`, or recreate the container to also restore its \
-             aliases and options"
-        );
-        Finding::new(FindingCode::ContainerNetworkLost, Subject::Container, container_name, message)
-    }
+/// A start whose outcome is not known to be good.
+#[derive(Debug)]
+struct Pending {
+    /// When to inspect the container.
+    due: Instant,
+    /// The finding for a running container that could not be connected.
+    problem: Option<Finding>,
 }
 
-/// The losses on this host.
-pub(super) struct LostNetworks {
-    path: PathBuf,
-    losses: Vec<Loss>,
-    /// The endpoints whose containers have yet to be inspected.
-    suspects: Vec<UnjoinedEndpoint>,
-    /// The IDs of the containers in `losses` that may have changed.
-    outdated: BTreeSet<String>,
+/// The starts that may have cost a container its network.
+#[derive(Debug)]
+pub(super) struct Starts {
+    notes: Notes<Start>,
+    /// The state of each note, by [`key`].
+    pending: Mutex<BTreeMap<String, Pending>>,
 }
 
-impl LostNetworks {
-    /// Loads and reports the losses that were saved in `state_dir`.
-    pub(super) fn load(engine: &Engine, state_dir: &Path) -> Self {
-        let path = state_dir.join(FILE);
-        let losses = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default();
-        let lost = Self { path, losses, suspects: Vec::new(), outdated: BTreeSet::new() };
-        lost.report(engine);
-        lost
+fn key(container: &str, network: &str) -> String {
+    format!("{container}-{network}")
+}
+
+impl Starts {
+    /// Loads the starts that were noted in `state_dir`.
+    pub(super) fn load(state_dir: &Path) -> Self {
+        let notes = Notes::new(state_dir.join("docker-starts"));
+        let pending = notes.keys().into_iter().map(|key| (key, Pending { due: Instant::now(), problem: None }));
+        Self { pending: Mutex::new(pending.collect()), notes }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.losses.is_empty()
+        self.pending.lock().is_empty()
     }
 
-    pub(super) fn suspect(&mut self, endpoint: UnjoinedEndpoint) {
-        self.suspects.push(endpoint);
+    /// Notes that Docker has created an endpoint for `container`, which has `settings` for `network`.
+    pub(super) fn begin(&self, container: &str, network: &str, settings: &EndpointSettings) {
+        let key = key(container, network);
+        let settings = settings.to_config();
+        let start = Start { container: container.into(), network: network.into(), settings, began: SystemTime::now() };
+
+        let mut pending = self.pending.lock();
+        self.notes.put(&key, &start);
+        pending.insert(key, Pending { due: Instant::now() + GRACE_PERIOD, problem: None });
     }
 
-    pub(super) fn queue_all(&mut self) {
-        self.outdated.extend(self.losses.iter().map(|loss| loss.container.clone()));
-    }
-
-    pub(super) fn handle_event(&mut self, Event { actor, .. }: &Event) {
-        for loss in &self.losses {
-            if actor.id == loss.container || actor.id == loss.network {
-                self.outdated.insert(loss.container.clone());
-            }
+    /// Ends the start of `container`, because it joined `network` at `time`. The event can be an earlier start's.
+    pub(super) fn connected(&self, container: &str, network: &str, time: SystemTime) {
+        let key = key(container, network);
+        let mut pending = self.pending.lock();
+        if self.notes.get(&key).is_some_and(|start| start.began <= time) {
+            pending.remove(&key);
+            self.notes.remove(&key);
         }
     }
 
-    /// Inspects the containers that are queued. Those that fail stay queued.
-    pub(super) fn update(&mut self, engine: &Engine, client: &Client) -> io::Result<()> {
-        if self.suspects.is_empty() && self.outdated.is_empty() {
-            return Ok(());
+    /// Inspects the containers that are due, and connects those that have lost their network.
+    pub(super) fn verify(&self, engine: &Engine, client: &Client) -> io::Result<()> {
+        let now = Instant::now();
+        let mut due = Vec::new();
+        for (key, pending) in self.pending.lock().iter().filter(|(_, pending)| pending.due <= now) {
+            due.push((key.clone(), pending.due));
         }
 
-        let before = self.losses.clone();
         let mut result = Ok(());
-        for endpoint in std::mem::take(&mut self.suspects) {
-            if let Err(error) = self.confirm(client, &endpoint) {
-                self.suspects.push(endpoint);
-                result = Err(error);
+        for (key, since) in due {
+            let outcome = match self.notes.get(&key) {
+                Some(start) => restore(client, &start),
+                None => Ok(Outcome::Settled),
+            };
+            match outcome {
+                Ok(outcome) => self.record(&key, since, outcome),
+                // Docker does not respond while it is still starting the container.
+                Err(error) => result = Err(error),
             }
         }
 
-        let outdated = std::mem::take(&mut self.outdated);
-        for loss in std::mem::take(&mut self.losses) {
-            if !outdated.contains(&loss.container) {
-                self.losses.push(loss);
-                continue;
-            }
-            match inspect(client, &loss.container, &loss.network, &loss.static_addresses) {
-                Ok(current) => self.losses.extend(current.map(|(loss, _)| loss)),
-                Err(error) => {
-                    self.outdated.insert(loss.container.clone());
-                    self.losses.push(loss);
-                    result = Err(error);
-                }
-            }
-        }
-
-        self.report(engine);
-        if self.losses != before
-            && let Err(error) = self.save()
-        {
-            tracing::warn!(%error, "failed to record which containers have lost a network");
-        }
+        engine.set_runtime_findings(self.pending.lock().values().filter_map(|start| start.problem.clone()).collect());
         result
     }
 
-    /// Records a loss if the container of `endpoint` no longer has its network.
-    fn confirm(&mut self, client: &Client, endpoint: &UnjoinedEndpoint) -> io::Result<()> {
-        let Some(container) = endpoint.container.id.as_ref().or(endpoint.container.name.as_ref()) else {
-            return Ok(());
-        };
-        let found = inspect(client, container.as_str(), &endpoint.network, &endpoint.static_addresses)?;
-        let Some((loss, details)) = found else { return Ok(()) };
-
-        // A container that was already running never had the network: `docker network connect` has failed.
-        let was_running = details.running_since().is_some_and(|since| since < endpoint.created);
-        let is_known = self.losses.iter().any(|old| old.container == loss.container && old.network == loss.network);
-        if !was_running && !is_known {
-            tracing::warn!(container = loss.container_name, network = loss.network_name, "Docker dropped a network");
-            self.losses.push(loss);
+    /// Records the outcome of the inspection that was due at `since`, unless the container has started again.
+    fn record(&self, key: &str, since: Instant, outcome: Outcome) {
+        let mut pending = self.pending.lock();
+        if pending.get(key).is_none_or(|start| start.due != since) {
+            return;
         }
-        Ok(())
-    }
 
-    fn report(&self, engine: &Engine) {
-        engine.set_runtime_findings(self.losses.iter().filter(|loss| loss.is_running).map(Loss::finding).collect());
-    }
-
-    fn save(&self) -> io::Result<()> {
-        let temporary = self.path.with_extension("new");
-        fs::write(&temporary, serde_json::to_vec(&self.losses)?)?;
-        fs::rename(temporary, &self.path)
+        match outcome {
+            Outcome::Settled => {
+                pending.remove(key);
+                self.notes.remove(key);
+            }
+            Outcome::Refused(problem) => {
+                pending.insert(key.to_owned(), Pending { due: Instant::now() + RETRY_INTERVAL, problem });
+            }
+        }
     }
 }
 
-/// Describes the loss if `container` and `network` both exist and are not connected.
-fn inspect(
-    client: &Client,
-    container: &str,
-    network: &str,
-    static_addresses: &[IpAddr],
-) -> io::Result<Option<(Loss, ContainerDetails)>> {
-    let found = client.container(container).and_then(|details| Ok((details, client.network(network)?.name)));
-    let (details, network_name) = match found {
-        Err(error) if error.kind() == ErrorKind::NotFound && client.socket.exists() => return Ok(None),
+enum Outcome {
+    /// The container has the network or has left it on purpose, or one of them no longer exists.
+    Settled,
+    /// Docker did not connect the container. The finding is set if it is running.
+    Refused(Option<Finding>),
+}
+
+/// Connects the container of `start` if it no longer has its network.
+fn restore(client: &Client, Start { container, network, settings, began }: &Start) -> io::Result<Outcome> {
+    let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound && client.socket.exists();
+    let details = match client.container(container) {
+        Err(error) if is_gone(&error) => return Ok(Outcome::Settled),
         found => found?,
     };
-
-    let mut networks = details.network_settings.networks.iter();
-    if networks.any(|(key, settings)| *key == network_name || key == network || settings.network == network) {
-        return Ok(None);
+    // Before Docker 29, a refused `connect` leaves the network in the settings of a running container.
+    let mut joined: BTreeMap<_, _> = details.network_settings.networks.iter().collect();
+    joined.retain(|_, settings| !details.is_running() || !settings.endpoint.is_empty());
+    if joined.iter().any(|(key, settings)| *key == network || settings.network == *network) {
+        return Ok(Outcome::Settled);
     }
-    let loss = Loss {
-        container: details.id.clone(),
-        container_name: details.name.trim_start_matches('/').to_owned(),
-        is_running: details.running_since().is_some(),
-        network: network.to_owned(),
-        network_name,
-        static_addresses: static_addresses.to_vec(),
+
+    let network_name = match client.network(network) {
+        Err(error) if is_gone(&error) => return Ok(Outcome::Settled),
+        found => found?.name,
     };
-    Ok(Some((loss, details)))
+    // The watcher may have missed the event of a successful start, or have yet to read it. The user has then
+    // disconnected the container.
+    if joined.contains_key(&network_name) || client.has_joined(container, network, *began)? {
+        return Ok(Outcome::Settled);
+    }
+
+    let name = details.name.trim_start_matches('/');
+    let request = json!({ "Container": container, "EndpointConfig": settings });
+    let Err(error) = client.connect(network, &request) else {
+        tracing::warn!(container = name, network = network_name, "restored a network that Docker had dropped");
+        return Ok(Outcome::Settled);
+    };
+
+    let error = error.to_string();
+    let (reason, hint) = model::split_hint(&error);
+    let problem = format!(
+        "the container runs without network {network_name}, which Docker removed from it after a failed start, and \
+         connecting it again failed: {reason}"
+    );
+    let hint = hint.as_deref().unwrap_or("the daemon keeps trying; recreate the container if this persists");
+    let message = model::join_hint(&problem, Some(hint));
+    let finding = Finding::new(FindingCode::ContainerNetworkLost, Subject::Container, name, message);
+    Ok(Outcome::Refused(details.is_running().then_some(finding)))
 }

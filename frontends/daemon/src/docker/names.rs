@@ -2,21 +2,23 @@
 //! engine.
 //!
 //! If Docker's API is absent or does not respond, containers start without their names, and [`super::watch`] adds them
-//! later. Only a network that may join another one needs its name first.
+//! later, from Docker's files while it boots. Only a network that may join another one needs its name first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
-use engine::{BoundNetwork, Caller, Engine, FailedStarts, UnjoinedEndpoint};
+use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
 use model::{Container, ErrorCode, Name};
 use parking_lot::Mutex;
 
 use crate::docker::client::Client;
-use crate::docker::configuration::DataRoot;
+use crate::docker::configuration::{Containers, DataRoot};
+use crate::docker::lost::Starts;
+use crate::docker::notes::Notes;
 use crate::docker::objects::{ContainerDetails, Event};
 use crate::docker::starting::StartingContainers;
 
@@ -27,8 +29,6 @@ pub(super) enum Message {
     DockerActive,
     /// A container could not be attached. Docker emits no event for that.
     AttachFailed,
-    /// Docker deleted an endpoint that its container may never have joined.
-    Unjoined(Box<UnjoinedEndpoint>),
     /// The event stream was opened. Earlier events were missed.
     Subscribed,
     Event(Event),
@@ -45,7 +45,10 @@ pub(crate) struct DockerNames {
     pub(super) watcher: mpsc::Sender<Message>,
     pub(super) failed_starts: FailedStarts,
     starting: StartingContainers,
+    pub(super) starts: Starts,
     data_root: DataRoot,
+    /// The labels that each container shares with its image, which only the API reveals, by the container's ID.
+    pub(super) inherited_labels: Notes<BTreeMap<String, String>>,
     /// The IDs of the containers that Docker removes when they stop.
     auto_removed: Mutex<BTreeSet<String>>,
     /// The IDs of the containers with port mappings, for which it matters what other networks they are on.
@@ -56,13 +59,19 @@ impl DockerNames {
     /// Returns the lookups for Docker's API `socket`, and their messages to the watcher.
     pub(super) fn new(engine: Arc<Engine>, socket: PathBuf, state_dir: &Path) -> (Self, mpsc::Receiver<Message>) {
         let (watcher, messages) = mpsc::channel();
-        let client = Client::new(socket);
-        let failed_starts = FailedStarts::new(engine.run_dir(), Docker);
-        let starting = StartingContainers::default();
-        let auto_removed = Mutex::default();
-        let publishing = Mutex::default();
-        let data_root = DataRoot { record: state_dir.join("docker-root") };
-        (Self { engine, client, watcher, failed_starts, starting, data_root, auto_removed, publishing }, messages)
+        let names = Self {
+            failed_starts: FailedStarts::new(engine.run_dir(), Docker),
+            engine,
+            client: Client::new(socket),
+            watcher,
+            starting: StartingContainers::default(),
+            starts: Starts::load(state_dir),
+            data_root: DataRoot::default(),
+            inherited_labels: Notes::new(state_dir.join("docker-labels")),
+            auto_removed: Mutex::default(),
+            publishing: Mutex::default(),
+        };
+        (names, messages)
     }
 
     /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
@@ -90,28 +99,56 @@ impl DockerNames {
             found => found?,
         };
 
-        if found.host_config.auto_remove {
-            self.auto_removed.lock().insert(found.id.clone());
-        }
+        self.note_removal(&found);
         let container = found.describe();
         match found.attach_error() {
             Some(error) => self.failed_starts.insert(&container, error, found.network_settings.networks.is_empty()),
             None => self.failed_starts.remove(id),
         }
 
-        let labels = self.client.own_labels(&found.image, &found.config.labels)?;
+        let inherited = self.inherited_labels(&found)?;
         let published = found.host_config.published_ports();
         if !published.is_empty() {
             self.publishing.lock().insert(found.id.clone());
         }
         let is_lan_only = !published.is_empty() && self.has_only_internal_bridges(&found);
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
+            self.engine.publish_ports(&settings.endpoint, &published, is_lan_only).map_err(io::Error::other)?;
+        }
+        self.name_endpoints(&found, inherited.as_ref())
+    }
+
+    /// Names the containers that Docker has started so far, while it boots and does not serve its API.
+    ///
+    /// Docker saves a container when it has started, with the IDs of its endpoints, so this is no guess.
+    pub(super) fn name_from_files(&self) -> io::Result<()> {
+        let mut endpoints = self.engine.bound_containers();
+        endpoints.retain(|_, bound| !bound.is_identified);
+        if endpoints.is_empty() {
+            return Ok(());
+        }
+
+        let Some(containers) = self.data_root.open() else { return Ok(()) };
+        for id in self.inherited_labels.keys() {
+            if let Some(found) = containers.read(&id)
+                && found.network_settings.networks.values().any(|settings| endpoints.contains_key(&settings.endpoint))
+                && let Some(inherited) = self.inherited_labels.get(&id)
+            {
+                self.name_endpoints(&found, Some(&inherited))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a container's names, labels and health. `inherited` is `None` if its image's labels are unknown.
+    fn name_endpoints(&self, found: &ContainerDetails, inherited: Option<&BTreeMap<String, String>>) -> io::Result<()> {
+        let container = found.describe();
+        let labels = model::Labels::mark_inherited(&found.config.labels, inherited);
+        for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
             // Health comes first, so that a starting replica never has its service's name without it.
             if let Some(ready) = found.is_healthy() {
                 self.set_ready(&settings.endpoint, ready)?;
             }
-
-            self.engine.publish_ports(&settings.endpoint, &published, is_lan_only).map_err(io::Error::other)?;
 
             let aliases: Vec<String> =
                 settings.aliases.iter().filter(|alias| !found.is_short_id(alias)).cloned().collect();
@@ -120,6 +157,35 @@ impl DockerNames {
                 .map_err(io::Error::other)?;
         }
         Ok(())
+    }
+
+    /// Returns the labels that a container shares with its image. Neither can change, so Docker is asked only once.
+    fn inherited_labels(&self, found: &ContainerDetails) -> io::Result<Option<BTreeMap<String, String>>> {
+        if let Some(known) = self.inherited_labels.get(&found.id) {
+            return Ok(Some(known));
+        }
+
+        let inherited = self.client.inherited_labels(&found.image, &found.config.labels)?;
+        if let Some(inherited) = inherited.as_ref().filter(|_| !found.host_config.auto_remove) {
+            self.inherited_labels.put(&found.id, inherited);
+        }
+        Ok(inherited)
+    }
+
+    /// Remembers whether Docker removes a container when it stops.
+    fn note_removal(&self, found: &ContainerDetails) {
+        if found.host_config.auto_remove {
+            self.auto_removed.lock().insert(found.id.clone());
+        }
+    }
+
+    /// Reads the container `name` from Docker's files.
+    fn read_container(&self, name: &Name) -> Option<ContainerDetails> {
+        let containers = match self.data_root.open() {
+            Some(containers) => containers,
+            None => self.try_lookup(|| Containers::at(&self.client.info()?.docker_root_dir).map(Some))?,
+        };
+        self.data_root.find(&containers, name)
     }
 
     /// Returns whether all of a container's bridges and overlays are internal, so that Docker publishes no port.
@@ -148,6 +214,7 @@ impl DockerNames {
     /// Reports that Docker has removed the container `id`.
     pub(super) fn container_removed(&self, id: &str) {
         self.publishing.lock().remove(id);
+        self.inherited_labels.remove(id);
         let is_automatic = self.auto_removed.lock().remove(id);
         self.engine.container_removed(id, is_automatic);
     }
@@ -215,10 +282,20 @@ impl docker::Lookup for DockerNames {
         let _ = self.watcher.send(Message::AttachFailed);
     }
 
-    fn deleting_endpoint(&self, endpoint: &str) {
-        if let Some(unjoined) = self.engine.unjoined_endpoint(endpoint) {
-            let _ = self.watcher.send(Message::Unjoined(Box::new(unjoined)));
+    fn joining(&self, name: &Name, networks: &[BoundNetwork]) {
+        let [network] = networks else { return };
+        let Some(found) = self.read_container(name) else { return };
+        // Without the API, the note would outlive a later `docker network disconnect`.
+        if let Some(settings) = found.settings_on(networks)
+            && self.is_available()
+        {
+            self.starts.begin(&found.id, &network.id, settings);
+            let _ = self.watcher.send(Message::DockerActive);
         }
+    }
+
+    fn is_starting(&self, name: &Name) -> bool {
+        self.try_lookup(|| self.client.is_starting(name))
     }
 
     fn network_created(&self) {
@@ -230,13 +307,19 @@ impl docker::Lookup for DockerNames {
     }
 
     fn configuration(&self, name: &Name, networks: &[BoundNetwork]) -> Option<docker::Configuration> {
-        if let Some(configuration) = self.data_root.find(name, networks) {
-            return Some(configuration);
+        let Some(found) = self.read_container(name) else {
+            tracing::warn!(container = %name, "failed to read the container's settings from Docker's data directory");
+            return None;
+        };
+
+        // A job can be gone before Docker's API has been asked about it.
+        self.note_removal(&found);
+        let mut configuration = docker::Configuration { container: found.describe(), ..Default::default() };
+        if let Some(settings) = found.settings_on(networks) {
+            configuration.mac.clone_from(&settings.desired_mac);
+            configuration.options.clone_from(&settings.options);
         }
-        self.try_lookup(|| {
-            self.data_root.locate(&self.client)?;
-            Ok(self.data_root.find(name, networks))
-        })
+        Some(configuration)
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use model::{Container, PublishedPorts, Timestamp};
+use engine::BoundNetwork;
+use model::{Container, PublishedPorts};
 use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+
+use crate::docker::starting;
 
 /// Deserializes `null`, which Go writes for an empty map or list, as the default value.
 fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
@@ -99,13 +103,18 @@ impl ContainerDetails {
         }
     }
 
-    /// Returns when the container was started, if it is running.
-    pub(super) fn running_since(&self) -> Option<Timestamp> {
-        if !matches!(self.state.status.as_str(), "running" | "paused") {
-            return None;
-        }
-        let started: jiff::Timestamp = self.state.started_at.parse().ok()?;
-        u64::try_from(started.as_millisecond()).ok().map(Timestamp)
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.state.status.as_str(), "running" | "paused")
+    }
+
+    /// Returns the container's settings on one of `networks`, if it is configured to have one.
+    ///
+    /// `docker network connect` saves those of a running container only afterward.
+    pub(super) fn settings_on(&self, networks: &[BoundNetwork]) -> Option<&EndpointSettings> {
+        let is_ours = |key: &str| networks.iter().any(|network| starting::refers_to(key, network));
+        let mut all = self.network_settings.networks.iter();
+        let (_, settings) = all.find(|(key, settings)| is_ours(key) || is_ours(&settings.network))?;
+        Some(settings)
     }
 
     /// Returns the error of the last start, if Docker should keep the container running but could not attach it.
@@ -140,7 +149,6 @@ pub(super) struct ContainerState {
     pub(super) exit_code: i32,
     #[serde(rename = "OOMKilled")]
     pub(super) oom_killed: bool,
-    started_at: String,
     /// Why the last start failed. Docker clears it when the container starts.
     pub(super) error: String,
     #[serde(deserialize_with = "or_empty")]
@@ -262,6 +270,23 @@ pub(super) struct EndpointSettings {
     /// The MAC address that the user configured. Only the file on disk has it.
     #[serde(rename = "DesiredMacAddress", deserialize_with = "or_empty")]
     pub(super) desired_mac: String,
+    #[serde(rename = "GwPriority")]
+    gateway_priority: i64,
+}
+
+impl EndpointSettings {
+    /// Returns the part that the user has configured, in the form that `docker network connect` sends.
+    pub(super) fn to_config(&self) -> Value {
+        let ConfiguredAddresses { ipv4, ipv6, link_local } = &self.configured;
+        json!({
+            "IPAMConfig": { "IPv4Address": ipv4, "IPv6Address": ipv6, "LinkLocalIPs": link_local },
+            "Links": self.links,
+            "Aliases": self.aliases,
+            "MacAddress": self.desired_mac,
+            "DriverOpts": self.options,
+            "GwPriority": self.gateway_priority,
+        })
+    }
 }
 
 /// The static addresses that the user asked for.
@@ -272,6 +297,8 @@ pub(super) struct ConfiguredAddresses {
     pub(super) ipv4: String,
     #[serde(rename = "IPv6Address", deserialize_with = "or_empty")]
     pub(super) ipv6: String,
+    #[serde(rename = "LinkLocalIPs", deserialize_with = "or_empty")]
+    link_local: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -315,6 +342,9 @@ pub(super) struct Event {
     pub(super) object: String,
     pub(super) action: String,
     pub(super) actor: Actor,
+    /// Nanoseconds since the Unix epoch.
+    #[serde(rename = "timeNano")]
+    pub(super) time: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -328,8 +358,6 @@ pub(super) struct Actor {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

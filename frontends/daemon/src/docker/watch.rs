@@ -8,24 +8,24 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use model::ErrorCode;
 
 use crate::docker::directory::Directory;
-use crate::docker::lost::LostNetworks;
 use crate::docker::names::{DockerNames, Message};
 use crate::docker::objects::Event;
-use crate::docker::{client, objects};
+use crate::docker::{client, lost, objects};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Interval between searches for endpoints that Docker has abandoned.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between looks at Docker's files while it boots.
+const BOOT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The watcher thread, which stops when this value is dropped.
 pub(crate) struct Watcher {
@@ -34,13 +34,9 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn start(
-        names: Arc<DockerNames>,
-        messages: mpsc::Receiver<Message>,
-        state_dir: &Path,
-    ) -> io::Result<Self> {
+    pub(super) fn start(names: Arc<DockerNames>, messages: mpsc::Receiver<Message>) -> io::Result<Self> {
         let sender = names.watcher.clone();
-        let work = Work::new(names, state_dir);
+        let work = Work::new(names);
         let thread = thread::Builder::new().name("docker-names".into()).spawn(move || work.run(&messages))?;
         Ok(Self { messages: sender, thread: Some(thread) })
     }
@@ -70,7 +66,6 @@ struct Work {
     /// The IDs of the containers to inspect.
     containers: BTreeSet<String>,
     directory: Directory,
-    lost: LostNetworks,
     /// When the last search for abandoned endpoints ran.
     last_sweep: Instant,
     /// The endpoints that Docker did not list in that search.
@@ -80,14 +75,11 @@ struct Work {
 }
 
 impl Work {
-    fn new(names: Arc<DockerNames>, state_dir: &Path) -> Self {
-        let lost = LostNetworks::load(&names.engine, state_dir);
-        // dockerd keeps `docker.pid` next to its socket while it runs.
-        let is_running = names.client.socket.with_extension("pid").exists();
+    fn new(names: Arc<DockerNames>) -> Self {
         let should_connect = !names.engine.bound_containers().is_empty()
             || !names.failed_starts.ids().is_empty()
-            || !lost.is_empty()
-            || (is_running && !names.engine.bound_networks().is_empty());
+            || !names.starts.is_empty()
+            || (!names.engine.bound_networks().is_empty() && super::is_running(&names.client.socket));
 
         Self {
             names,
@@ -97,7 +89,6 @@ impl Work {
             should_list: false,
             containers: BTreeSet::new(),
             directory: Directory::default(),
-            lost,
             last_sweep: Instant::now(),
             unlisted: BTreeSet::new(),
             warned: false,
@@ -111,9 +102,11 @@ impl Work {
                 Ok(()) if self.is_subscribed => {
                     backoff = MIN_BACKOFF;
                     self.warned = false;
-                    messages.recv_timeout(SWEEP_INTERVAL).ok()
+                    let interval = if self.names.starts.is_empty() { SWEEP_INTERVAL } else { lost::GRACE_PERIOD };
+                    messages.recv_timeout(interval).ok()
                 }
                 // An attempt to subscribe does not count as a success until Docker responds.
+                Ok(()) if self.stream.is_some() => messages.recv_timeout(BOOT_INTERVAL).ok(),
                 Ok(()) => messages.recv().ok(),
                 Err(error) => {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -133,10 +126,6 @@ impl Work {
                     Message::AttachFailed => {
                         self.should_connect = self.stream.is_none();
                         self.should_list = true;
-                    }
-                    Message::Unjoined(endpoint) => {
-                        self.should_connect = self.stream.is_none();
-                        self.lost.suspect(*endpoint);
                     }
                     Message::Subscribed => {
                         self.is_subscribed = true;
@@ -162,7 +151,7 @@ impl Work {
             self.connect_if_needed()?;
         }
         if !self.is_subscribed {
-            return Ok(());
+            return self.names.name_from_files();
         }
 
         if self.should_list || self.names.client.is_stalled() {
@@ -179,7 +168,7 @@ impl Work {
         if let Err(error) = self.directory.update(&self.names.engine, &self.names.client) {
             result = Err(error);
         }
-        if let Err(error) = self.lost.update(&self.names.engine, &self.names.client) {
+        if let Err(error) = self.names.starts.verify(&self.names.engine, &self.names.client) {
             result = Err(error);
         }
 
@@ -211,11 +200,13 @@ impl Work {
     /// Queues the containers that have an endpoint or may have failed to get one, and catches up on removals.
     fn list_containers(&mut self) -> io::Result<()> {
         let mut removed = self.names.engine.stopped_containers();
+        let mut noted: BTreeSet<String> = self.names.inherited_labels.keys().into_iter().collect();
         let include_stopped = true;
         let listed = self.names.client.containers(include_stopped)?;
         let endpoints = self.names.engine.bound_containers();
         for container in listed {
             removed.remove(&container.id);
+            noted.remove(&container.id);
             let networks = &container.network_settings.networks;
             let has_endpoint = networks.values().any(|settings| endpoints.contains_key(&settings.endpoint));
             let has_custom_network = networks.keys().any(|name| objects::is_user_defined(name));
@@ -229,16 +220,17 @@ impl Work {
         }
 
         self.names.engine.containers_missing(&removed);
+        for id in &noted {
+            self.names.inherited_labels.remove(id);
+        }
 
         self.containers.extend(self.names.failed_starts.ids());
-        self.lost.queue_all();
         self.should_list = false;
         Ok(())
     }
 
     fn handle_event(&mut self, mut event: Event) {
         self.directory.handle_event(&event);
-        self.lost.handle_event(&event);
 
         let is_own_driver = event.actor.attributes.get("type").is_some_and(|driver| driver.starts_with("trunkline-"));
         // Health events have the form `health_status: STATUS`.
@@ -253,6 +245,7 @@ impl Work {
             }
             ("network", "connect") if is_own_driver => {
                 if let Some(id) = event.actor.attributes.remove("container") {
+                    self.names.starts.connected(&id, &event.actor.id, UNIX_EPOCH + Duration::from_nanos(event.time));
                     self.containers.insert(id);
                 }
             }

@@ -37,12 +37,11 @@ pub(super) fn open(app: &App, runtime: Runtime, name: &str) -> io::Result<Namesp
 
 fn find(app: &App, selector: &Selector) -> io::Result<Vec<Described>> {
     let Some(managed) = &app.managed else { return Ok(Vec::new()) };
-    // Connecting would start a Docker that is stopped. dockerd keeps `docker.pid` next to its socket while it runs.
     let docker = managed
         .config
         .docker_socket
         .as_deref()
-        .filter(|socket| socket.with_extension("pid").exists() || !app.engine.bound_containers().is_empty());
+        .filter(|socket| !app.engine.bound_containers().is_empty() || crate::docker::is_running(socket));
 
     let mut found = Vec::new();
     let mut silent = None;

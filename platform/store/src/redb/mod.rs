@@ -23,7 +23,7 @@ use ::redb::{ReadTransaction, ReadableDatabase};
 use file::{Opened, Opener};
 use parking_lot::{Mutex, RwLock};
 use reopen::Handle;
-pub use snapshots::{Snapshots, damaged_files, open_or_recover};
+pub use snapshots::{Selection, Snapshots, damaged_files, open_or_recover};
 use writer::{Job, Work, WriteQueue};
 
 use crate::history::History;

@@ -252,7 +252,5 @@ fn dhcp_ipam_leases_address() {
         assert!(c.ip("route").contains("default via 10.20.0.1"));
         fixture.del(&c, &config).assert_ok();
         fixture.trunkline("network rm leased");
-        // dnsmasq updates its lease file asynchronously.
-        testkit::until!(server.leases().is_empty());
     });
 }

@@ -164,7 +164,8 @@ fn docker_works_without_the_daemon_and_nothing_leaks() {
     until!(!host.output("pgrep", ["-f", &pattern]).unwrap().success());
 
     // The daemon reads this file as it starts, which now takes longer than Docker would wait for a silent one.
-    let pipe = node.daemon.state_dir().join("docker-lost-networks.json");
+    let pipe = node.daemon.run_dir().join("store-copy.jsonl");
+    fs::remove_file(&pipe).unwrap();
     host.run("mkfifo", [&pipe]).unwrap();
     let mut start = spawn_docker(&node, "start web");
     thread::scope(|scope| {
@@ -185,13 +186,13 @@ fn docker_works_without_the_daemon_and_nothing_leaks() {
 }
 
 #[test]
-fn check_names_a_container_until_it_has_its_network_again() {
-    let (host, _router) = lan();
+fn container_gets_back_a_network_that_docker_has_dropped() {
+    let (host, router) = lan();
     let (mut node, trap, _relay) = Trap::start(&host);
     node.docker(&format!("{MACVLAN} {LAN} lan"));
     node.start_container("--stop-timeout 0", "web");
     node.start_container("", "other");
-    node.docker("network connect --ip 192.168.1.40 lan web");
+    node.docker("network connect --ip 192.168.1.40 --alias www lan web");
 
     // This container never had the network.
     let caught = trap.arm("Join");
@@ -210,20 +211,35 @@ fn check_names_a_container_until_it_has_its_network_again() {
     drop(node.try_docker("network disconnect lan web"));
     node.docker("start web");
     assert_eq!(address(&node, "web"), "");
-    node.daemon.launch().unwrap();
 
-    until!(!advice::findings(&node.daemon).is_empty());
+    // While another device has the address, the container cannot be connected, and `check` says so.
+    router.add_address("eth0", "192.168.1.40/24").unwrap();
+    node.daemon.launch().unwrap();
+    until!(advice::findings(&node.daemon).iter().any(|found| found["code"] == "container_network_lost"));
     node.daemon.restart().unwrap();
-    let found = advice::findings(&node.daemon);
-    assert_eq!(found.len(), 1, "{found:?}");
-    assert_eq!([&found[0]["code"], &found[0]["name"]], ["container_network_lost", "web"]);
-    node.docker(&advice::arguments(found[0]["hint"].as_str().unwrap(), "network connect"));
-    assert_eq!(address(&node, "web"), "192.168.1.40/24");
+    router.run("ip", ["address", "del", "192.168.1.40/24", "dev", "eth0"]).unwrap();
+
+    until!(address(&node, "web") == "192.168.1.40/24");
+    assert!(node.docker("inspect -f {{.NetworkSettings.Networks.lan.Aliases}} web").contains("www"));
+    assert_eq!(address(&node, "other"), "");
     until!(advice::findings(&node.daemon).is_empty());
 
-    // Leaving a network on purpose is no problem.
+    // Leaving a network on purpose is no problem, even if the daemon has not seen the start succeed.
+    let notes = node.daemon.state_dir().join("docker-starts");
+    let caught = trap.arm("Join");
+    let mut restart = spawn_docker(&node, "restart web");
+    let relay = caught.recv().unwrap();
+    let note = fs::read_dir(&notes).unwrap().next().unwrap().unwrap().path();
+    let content = fs::read(&note).unwrap();
+    // The relay repeats the call.
+    relay.shutdown(Shutdown::Both).unwrap();
+    assert!(restart.wait().unwrap().success());
     node.docker("network disconnect lan web");
-    node.docker("restart web");
+    node.daemon.kill9().unwrap();
+    fs::write(&note, content).unwrap();
+    node.daemon.launch().unwrap();
+    until!(!note.exists());
+    assert_eq!(address(&node, "web"), "");
     node.check();
 }
 

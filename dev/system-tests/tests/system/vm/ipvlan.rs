@@ -355,7 +355,7 @@ fn local_names_resolve_on_the_lan_the_host_and_in_containers() {
 fn dhcp_assigns_one_lease_per_endpoint() {
     let (_switch, host, router) = lan();
     router.add_address("eth0", "192.168.1.1/24").unwrap();
-    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &[]).unwrap();
     let fixture = TestHost::start(&host);
     fixture.create_with_warning("-d ipvlan -o parent=eth0 -o dhcp=true lan");
     for name in ["a", "b"] {
@@ -364,8 +364,9 @@ fn dhcp_assigns_one_lease_per_endpoint() {
     }
     assert_eq!(server.leases().lines().count(), 2, "{}", server.leases());
     fixture.check();
+    fixture.ok("run --rm --net lan ping -c 1 192.168.1.1");
+    until("the job's address is released", || server.leases().lines().count() == 2);
     fixture.ok("rm -f a b");
-    until("the addresses are released", || server.leases().is_empty());
     fixture.remove("lan");
 }
 

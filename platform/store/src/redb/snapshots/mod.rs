@@ -34,6 +34,15 @@ fn directory(store: &Path) -> PathBuf {
     store.with_extension("snapshots")
 }
 
+/// Which keys the snapshots have.
+#[derive(Debug, Clone, Copy)]
+pub struct Selection {
+    /// Returns whether a snapshot includes a key.
+    pub is_included: fn(&str) -> bool,
+    /// Returns whether a key changes too often, and matters too little, for a change to cause a snapshot.
+    pub can_wait: fn(&str) -> bool,
+}
+
 /// Takes a snapshot at the start, shortly after each change, and when it is dropped. Writes nothing while the store is
 /// unchanged.
 pub struct Snapshots {
@@ -42,25 +51,21 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Starts taking snapshots of the keys that `is_included` accepts. `path` is the file of `store`.
+    /// Starts taking snapshots of the keys in `selection`. `path` is the file of `store`.
     ///
     /// Each snapshot is also written to the file `volatile`, which is not synced and should be on a tmpfs.
     ///
     /// # Errors
     ///
     /// Fails if the thread cannot be started. A snapshot that cannot be written is logged and tried again.
-    pub fn start(
-        store: Arc<dyn Store>,
-        path: &Path,
-        volatile: PathBuf,
-        is_included: fn(&str) -> bool,
-    ) -> io::Result<Snapshots> {
+    pub fn start(store: Arc<dyn Store>, path: &Path, volatile: PathBuf, selection: Selection) -> io::Result<Snapshots> {
+        let is_included = selection.is_included;
         let saver = Saver { store, directory: directory(path), volatile, is_included, has_failed: false };
         let saver = Arc::new(Mutex::new(Some(saver)));
 
         let shared = Arc::clone(&saver);
         // The thread is not joined, because it sleeps until the store changes or closes. It does not keep it open.
-        std::thread::Builder::new().name("store-snapshots".into()).spawn(move || run(&shared, is_included))?;
+        std::thread::Builder::new().name("store-snapshots".into()).spawn(move || run(&shared, selection))?;
         Ok(Snapshots { saver })
     }
 }
@@ -80,7 +85,7 @@ impl std::fmt::Debug for Snapshots {
     }
 }
 
-fn run(shared: &Mutex<Option<Saver>>, is_included: fn(&str) -> bool) {
+fn run(shared: &Mutex<Option<Saver>>, selection: Selection) {
     loop {
         let mut guard = shared.lock();
         let Some(saver) = &mut *guard else { return };
@@ -92,22 +97,29 @@ fn run(shared: &Mutex<Option<Saver>>, is_included: fn(&str) -> bool) {
 
         match watch {
             // After an error, the watch has missed changes or the store is closed. The next round handles both.
-            Ok(mut watch) => drop(await_changes(&mut watch, is_included, has_failed)),
+            Ok(mut watch) => drop(await_changes(&mut watch, selection, has_failed)),
             Err(_) => std::thread::sleep(RETRY_DELAY),
         }
     }
 }
 
 /// Blocks until the next snapshot is due.
-fn await_changes(watch: &mut Watch, is_included: fn(&str) -> bool, has_failed: bool) -> Result<(), Error> {
+fn await_changes(watch: &mut Watch, selection: Selection, has_failed: bool) -> Result<(), Error> {
     if has_failed {
         watch.recv_timeout(RETRY_DELAY)?;
     } else {
-        while !watch.recv()?.events.iter().any(|event| is_included(&event.key)) {}
+        await_first_change(watch, selection)?;
     }
 
     let first_change = Instant::now();
     while first_change.elapsed() < MAX_DELAY && watch.recv_timeout(QUIET_PERIOD)?.is_some() {}
+    Ok(())
+}
+
+/// Blocks until a key changes for which a snapshot must not wait.
+fn await_first_change(watch: &mut Watch, selection: Selection) -> Result<(), Error> {
+    let is_urgent = |key: &str| (selection.is_included)(key) && !(selection.can_wait)(key);
+    while !watch.recv()?.events.iter().any(|event| is_urgent(&event.key)) {}
     Ok(())
 }
 

@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LATEST, PREVIOUS, Snapshots, damaged_files, directory, open_or_recover};
+use super::{LATEST, PREVIOUS, Selection, Snapshots, damaged_files, directory, open_or_recover};
 use crate::{Error, Redb, Store, Txn};
+
+const SELECTION: Selection = Selection { is_included: |key| key != "excluded", can_wait: |key| key == "lease" };
 
 fn start(path: &Path) -> (Arc<Redb>, Snapshots) {
     let store = Arc::new(open_or_recover(path).unwrap());
     let volatile = path.with_file_name("volatile");
-    let snapshots = Snapshots::start(store.clone(), path, volatile, |key| key != "excluded").unwrap();
+    let snapshots = Snapshots::start(store.clone(), path, volatile, SELECTION).unwrap();
     (store, snapshots)
 }
 
@@ -20,7 +22,7 @@ fn store_with_snapshots(parent: &Path) -> PathBuf {
     for key in ["a", "b"] {
         let store = Arc::new(Redb::open(&path).unwrap());
         store.commit(Txn::new().put(key, "the value").put("excluded", "")).unwrap();
-        drop(Snapshots::start(store, &path, parent.join("volatile"), |key| key != "excluded").unwrap());
+        drop(Snapshots::start(store, &path, parent.join("volatile"), SELECTION).unwrap());
     }
     path
 }
@@ -93,4 +95,16 @@ fn snapshot_follows_changes_and_is_not_rewritten_without_one() {
     store.commit(Txn::new().put("excluded", "changed")).unwrap();
     drop(snapshots);
     assert_eq!(fs::metadata(&latest).unwrap().ino(), inode);
+}
+
+#[test]
+fn change_that_can_wait_causes_no_snapshot() {
+    let parent = tempfile::tempdir().unwrap();
+    let store = Redb::open(parent.path().join("store.redb")).unwrap();
+    let mut watch = store.watch("", None).unwrap();
+    store.commit(Txn::new().put("lease", "renewed")).unwrap();
+
+    // The wait ends with an error only if it is still waiting for a change when the store closes.
+    drop(store);
+    assert!(super::await_first_change(&mut watch, SELECTION).is_err());
 }

@@ -57,7 +57,8 @@ impl<'h> Server<'h> {
             Step::Install => self.install(),
             Step::Down(project) => {
                 self.running.remove(project);
-                self.compose(project, "down")
+                self.compose(project, "down")?;
+                self.ask_for_addresses(project)
             }
             Step::Up(project) => {
                 self.running.insert(project);
@@ -66,6 +67,7 @@ impl<'h> Server<'h> {
             Step::DownAndUp(project, rounds) => {
                 for _ in 0..rounds {
                     self.compose(project, "down")?;
+                    self.ask_for_addresses(project)?;
                     self.compose(project, "up -d")?;
                 }
                 Ok(())
@@ -73,9 +75,7 @@ impl<'h> Server<'h> {
             Step::Recreate(project) => self.compose(project, "up -d --force-recreate"),
             Step::Jobs(count) => {
                 let job = "docker run --rm --network lan busybox ping -c 1 -w 10 192.168.1.1";
-                self.run(&format!("for job in $(seq {count}); do {job} || exit; done"))?;
-                self.forget_addresses_leased_to_jobs();
-                Ok(())
+                self.run(&format!("for job in $(seq {count}); do {job} || exit; done"))
             }
             Step::UpdateNetwork(option) => self.run(&format!("trunkline network update -o {option} lan")),
             Step::ToggleHostAccess => {
@@ -146,20 +146,20 @@ impl<'h> Server<'h> {
         }
     }
 
-    /// Stops expecting the addresses that the router has given to jobs. It may do that only while a service's project
-    /// is down, because removing a container releases its leases.
-    fn forget_addresses_leased_to_jobs(&mut self) {
-        let leases = self.lan.dhcp.leases();
-        for service in LEASED.iter().filter(|service| !self.running.contains(service.project)) {
-            // A line has the expiry time, the client, the address and the hostname.
-            for fields in leases.lines().map(|line| line.split(' ').collect::<Vec<_>>()) {
-                if let [_, _, leased, hostname, ..] = fields[..]
-                    && hostname != service.name
-                {
-                    self.addresses.retain(|(name, _), address| *name != service.name || address != leased);
-                }
+    /// Lets phones ask for the addresses of a project that is down, as a router might offer them. Each service has one
+    /// phone, so that they do not use up the pool.
+    fn ask_for_addresses(&self, project: Project) -> Result<(), String> {
+        for (number, service) in LEASED.iter().enumerate() {
+            if service.project != project || !self.has_lease(service) {
+                continue;
             }
+
+            let address = &self.addresses[&(service.name, verify::IPV4)];
+            let request =
+                format!("udhcpc -i eth0 -f -q -n -B -s /bin/true -C -x 61:0102000000090{number} -r {address}");
+            self.lan.laptop.run("busybox", request.split(' ')).map_err(|error| error.to_string())?;
         }
+        Ok(())
     }
 
     /// Reserves `address` on the router. If the service runs, waits for it to move, and does what `check` then says.

@@ -24,7 +24,7 @@ const HOST_ADDRESSES: [&str; 2] = ["192.168.1.10", "fd00:1::10"];
 
 /// The kinds of a service's addresses.
 pub(super) const MAC: &str = "MAC";
-const IPV4: &str = "IPv4";
+pub(super) const IPV4: &str = "IPv4";
 const SLAAC: &str = "SLAAC";
 const DHCPV6: &str = "DHCPv6";
 
