@@ -54,7 +54,7 @@ const NEWEST: Rootfs = Rootfs {
     name: "runtimes-sid",
     suite: "sid",
     packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps,\
-               wireguard-go,passt,uidmap,bind9-dnsutils,etcd-server",
+               wireguard-go,passt,uidmap,bind9-dnsutils,etcd-server,docker-compose",
     extra: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
 };
 

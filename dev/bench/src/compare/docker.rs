@@ -10,7 +10,7 @@ use super::report::Row;
 use super::sample;
 use crate::Error;
 
-const BUILT_IN: &str = "Docker's macvlan";
+pub(super) const BUILT_IN: &str = "Docker's macvlan";
 
 /// A Docker Engine on its usual socket.
 pub(super) struct Docker<'h>(Dockerd<'h>);

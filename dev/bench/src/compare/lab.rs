@@ -25,13 +25,23 @@ pub(super) struct Lab {
 }
 
 impl Lab {
+    /// Creates a LAN whose router resolves [`PUBLIC_NAME`].
     pub(super) fn new() -> Result<Self, Error> {
+        Self::with_router(DhcpServer::dnsmasq_with_names)
+    }
+
+    /// Creates a LAN whose router runs dnsmasq with its defaults, so that it pings each address before it offers it.
+    pub(super) fn with_default_router() -> Result<Self, Error> {
+        Self::with_router(|router, range| DhcpServer::dnsmasq(router, range, &[]))
+    }
+
+    fn with_router(start: fn(&Host, &str) -> Result<DhcpServer, testkit::Error>) -> Result<Self, Error> {
         let router = Host::new("router")?;
         shell(&router, NO_BRIDGE_FILTER)?;
         shell(&router, "ip link add eth0 up address 02:00:00:00:00:01 type bridge")?;
         router.add_address("eth0", "192.168.56.1/24")?;
 
-        let dns = DhcpServer::dnsmasq_with_names(&router, "192.168.56.100,192.168.56.110")?;
+        let dns = start(&router, "192.168.56.100,192.168.56.199")?;
         let directory = TempDir::with_prefix("trunkline-bench-").map_err(Error::io("create a temporary directory"))?;
         let lab = Self { _dns: dns, router, directory };
         lab.write("resolv.conf", "nameserver 192.168.56.1\n")?;
@@ -121,6 +131,10 @@ pub(super) fn versions() -> Result<String, Error> {
         format='${Package} ${source:Upstream-Version}, '
         installed=$(dpkg-query --admindir var/lib/dpkg --show --showformat "$format" \
             docker.io podman netavark passt containernetworking-plugins)
+        if [ -n "${TRUNKLINE_LAB_DOCKERD-}" ]; then
+            given=$($TRUNKLINE_LAB_DOCKERD --version | cut -d ' ' -f 3)
+            installed=$(echo "$installed" | sed "s/docker.io [^,]*,/dockerd $given/")
+        fi
         aardvark=$(dpkg-deb --field var/cache/lab/aardvark-dns/aardvark-dns_*.deb Version)
         echo "Measured on $(date -I) with $0 CPUs, Linux $(uname -r | cut -d. -f1,2)," \
             "${installed}and aardvark-dns ${aardvark%-*}." | fmt -w 120"#;

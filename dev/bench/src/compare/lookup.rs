@@ -48,7 +48,7 @@ fn connect(resolver: IpAddr, query: &[u8]) -> io::Result<IpAddr> {
 }
 
 /// Builds a recursive query for an A record (RFC 1035 section 4.1).
-fn query(name: &str) -> Vec<u8> {
+pub(super) fn query(name: &str) -> Vec<u8> {
     let mut query = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
         query.push(label.len() as u8);

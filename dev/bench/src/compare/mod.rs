@@ -8,6 +8,7 @@ mod docker;
 mod encrypted;
 pub(crate) mod instructions;
 mod lab;
+mod lan;
 mod lookup;
 mod overlay;
 mod podman;
@@ -57,6 +58,8 @@ enum Part {
     Cni,
     /// Commands, against Docker's macvlan driver
     Docker,
+    /// A Compose project with leases and names, against Docker's macvlan driver with static addresses
+    Lan,
 }
 
 /// Runs the benchmark and returns its results as Markdown.
@@ -69,7 +72,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let mut paragraphs = vec![versions];
     for part in &args.only {
         progress.step(&format!("Setting up: {part:?}"));
-        let lab = lab::Lab::new()?;
+        let lab = if matches!(part, Part::Lan) { lab::Lab::with_default_router()? } else { lab::Lab::new()? };
         rows.extend(match part {
             Part::Overlay => overlay::measure(&lab, &progress, args.rounds)?,
             Part::Encrypted if encrypted::is_supported()? => {
@@ -86,6 +89,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
             Part::Rootless => podman::measure_rootless(&lab, &progress, args.rounds)?,
             Part::Cni => cni::measure(&lab, &progress, args.rounds)?,
             Part::Docker => docker::measure(&lab, &progress, args.rounds, args.networks)?,
+            Part::Lan => lan::measure(&lab, &progress, args.rounds)?,
         });
         progress.step("Cleaning up");
     }
