@@ -120,7 +120,7 @@ fn container_starts_during_outage_and_keeps_address_afterward() {
     drop(server);
     fixture.ok("rm -f web");
     fixture.ok("run -d --net lan --name web sleep 600");
-    assert!(fixture.cli("check").stdout.contains("dhcp_lease_expired"));
+    assert!(fixture.cli("check").stdout.contains("dhcp_server_unreachable"));
     let server = start_server();
     until!(server.leases().contains(" web ") && fixture.cli("check").success());
     assert_eq!(endpoint(&fixture, "web")["addresses"], first);
