@@ -25,7 +25,8 @@ const MAX_LABEL_BYTES: usize = 63;
 /// The lengths of a container's short and full ID, which runtimes use as its default hostname.
 const ID_LENGTHS: [usize; 2] = [12, 64];
 
-const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+/// The label in which Compose records the project of a container.
+pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 
 /// What the DNS server needs to publish an endpoint.

@@ -55,7 +55,7 @@ pub struct RuntimeEndpoint {
     pub identified: bool,
     /// See [`Endpoint::fingerprint`].
     pub fingerprint: u32,
-    /// Whether the container that is the LAN's DHCP server is starting, but cannot proceed before this one has.
+    /// Whether the container that is the LAN's DHCP server is about to start, but cannot before this one has.
     pub precedes_dhcp_server: bool,
 }
 

@@ -238,21 +238,22 @@ fn request_address(
     respond(found)
 }
 
-/// Obtains a lease on Docker's `network`, whose DHCP server may be a container that Docker has queued behind this one.
+/// Obtains a lease on Docker's `network`, whose DHCP server may be a container that is queued behind this one.
 fn lease_address(
     engine: &Engine,
     lookup: Option<&dyn Lookup>,
     network: &str,
     mut request: RuntimeEndpoint,
 ) -> Result<Ipv4Net, engine::Error> {
+    let starting = request.candidates.clone();
     let is_server_queued = || match (lookup, engine.stopped_dhcp_server(network)) {
-        (Some(lookup), Some(server)) => lookup.is_starting(&server),
+        (Some(lookup), Some(server)) => lookup.is_queued(&server, &starting),
         _ => false,
     };
 
     request.precedes_dhcp_server = is_server_queued();
     let leased = engine.lease_address(network, &request);
-    // Compose may have started the server a moment later.
+    // The server may have been started a moment later.
     if leased.is_err() && !request.precedes_dhcp_server && is_server_queued() {
         request.precedes_dhcp_server = true;
         return engine.lease_address(network, &request);

@@ -79,8 +79,8 @@ pub trait Lookup {
     /// Reports that the container `name` has an endpoint on one of `networks`, and is about to join it.
     fn joining(&self, name: &Name, networks: &[BoundNetwork]);
 
-    /// Returns whether Docker is starting the container `name`.
-    fn is_starting(&self, name: &Name) -> bool;
+    /// Returns whether the stopped container `name` is probably waiting to be started after one of `starting`.
+    fn is_queued(&self, name: &Name, starting: &[Container]) -> bool;
 
     /// Reports that Docker is creating a network, whose name can be read afterward.
     fn network_created(&self);

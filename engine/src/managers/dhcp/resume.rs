@@ -74,8 +74,8 @@ impl DhcpManager {
         self.use_unconfirmed(acquisition, lease, reason)
     }
 
-    /// Picks an address for a new client that keeps its `server` from starting, because Docker has queued the server's
-    /// container behind it. Waiting or failing would leave the LAN without the server.
+    /// Picks an address for a new client that keeps its `server` from starting, because the server's container is
+    /// queued behind it. Waiting or failing would leave the LAN without the server.
     ///
     /// An address next to a leased one is probably in the pool. The server grants it within seconds, or another one.
     pub(super) fn presume_lease(&self, acquisition: &Acquisition<'_>, server: &StoppedServer) -> Option<HeldLease> {

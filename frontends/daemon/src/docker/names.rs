@@ -12,6 +12,7 @@ use std::sync::{Arc, mpsc};
 
 use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
+use model::mdns::COMPOSE_PROJECT;
 use model::{Container, ErrorCode, Name};
 use parking_lot::Mutex;
 
@@ -294,7 +295,15 @@ impl docker::Lookup for DockerNames {
         }
     }
 
-    fn is_starting(&self, name: &Name) -> bool {
+    fn is_queued(&self, name: &Name, starting: &[Container]) -> bool {
+        // Compose starts one container at a time, so Docker knows nothing of the others yet.
+        let project_of = |name: &Name| self.read_container(name)?.config.labels.remove(COMPOSE_PROJECT);
+        if let Some(project) = project_of(name) {
+            let mut names = starting.iter().filter_map(|container| container.name.as_ref());
+            if names.any(|name| project_of(name).as_ref() == Some(&project)) {
+                return true;
+            }
+        }
         self.try_lookup(|| self.client.is_starting(name))
     }
 

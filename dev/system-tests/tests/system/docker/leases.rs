@@ -101,3 +101,25 @@ fn container_and_its_names_move_to_a_new_reservation() {
     assert_eq!(node.docker("inspect -f {{.NetworkSettings.Networks.lan.IPAddress}} web"), "192.168.1.60");
     assert!(!check().contains("docker_address_stale"));
 }
+
+/// Compose starts one container at a time, and gives up on the project if one fails.
+#[test]
+fn new_container_starts_before_a_dhcp_server_of_its_own_project() {
+    let (host, router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(CREATE);
+    let member = |project: &str| format!("--net lan --stop-timeout 0 --label com.docker.compose.project={project}");
+    node.start_container(&format!("{} --ip 192.168.1.53", member("home")), "pihole");
+    node.docker("stop pihole");
+
+    // The router stands in for the container, at its address.
+    router.run("ip", ["address", "flush", "dev", "eth0"]).unwrap();
+    router.add_address("eth0", "192.168.1.53/24").unwrap();
+    let server = start_router(&router, "192.168.1.100,192.168.1.110", &["--dhcp-option=option:router,192.168.1.254"]);
+    node.start_container(&member("home"), "old");
+    drop(server);
+
+    node.assert_fails(&format!("run --rm {} busybox true", member("other")), &["[dhcp_no_lease]", "container pihole"]);
+    node.start_container(&member("home"), "new");
+    assert!(has_address(&node, "new", "192.168.1.101"));
+}
