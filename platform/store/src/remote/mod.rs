@@ -348,7 +348,8 @@ impl<P: Protocol> Inner<P> {
     async fn watch(&self, mut cursor: P::WatchCursor, sender: &Sender) -> Error {
         let mut rollbacks = self.protocol.revisions().rollbacks();
         loop {
-            let Ok(member) = self.pool.connect().await else {
+            // In a long outage, only the supervisor connects, so that the load does not grow with the watches.
+            let Ok(member) = self.pool.member().await else {
                 sender.connected(false);
                 tokio::select! {
                     () = sleep(backoff::reconnect_delay(self.pool.health().since.elapsed())) => continue,
