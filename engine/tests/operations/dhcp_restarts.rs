@@ -123,7 +123,7 @@ fn removed_container_keeps_its_lease_unless_it_was_a_job() {
         fixture.engine.container_removed("job", true);
         assert_eq!(leases(&server), 2, "{driver}");
 
-        // The server gives out its lowest free address, and confirms a lease with one message.
+        // The server assigns its lowest free address, and confirms a lease with one message.
         fixture.reopen();
         assert_eq!(start(&fixture, Docker, "phone"), before[2], "{driver}");
         let requests = count_requests(&fixture);

@@ -1,4 +1,4 @@
-//! A DHCP server that gives out its lowest free address, its clients, and a phone that competes with them.
+//! A DHCP server that assigns its lowest free address, its clients, and a phone that competes with them.
 
 use model::{Lease, LeaseClient, MacAddr, Timestamp};
 use trunkline_ledger::{Input, Leases, Rank};

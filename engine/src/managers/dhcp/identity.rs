@@ -13,7 +13,7 @@ use crate::endpoints::request::EndpointRequest;
 use crate::managers::dhcp::DhcpManager;
 use crate::registry::Registry;
 
-/// Who an endpoint is to the DHCP server.
+/// The identity that an endpoint presents to the DHCP server.
 pub(super) struct Identity {
     /// The address from which the client identifier is derived.
     pub(super) client: MacAddr,

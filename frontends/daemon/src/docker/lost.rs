@@ -23,7 +23,7 @@ use crate::docker::objects::EndpointSettings;
 
 /// How long a start has to report its success before its container is inspected.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// The delay before Docker is asked again to connect a container that it has refused to.
+/// The delay before a failed attempt to connect a container is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A container that has a network in its configuration, and is about to join it.

@@ -112,7 +112,7 @@ fn new_container_starts_before_a_dhcp_server_of_its_own_project() {
     node.start_container(&format!("{} --ip 192.168.1.53", member("home")), "pihole");
     node.docker("stop pihole");
 
-    // The router stands in for the container, at its address.
+    // The router runs the DHCP server at the address of the container.
     router.run("ip", ["address", "flush", "dev", "eth0"]).unwrap();
     router.add_address("eth0", "192.168.1.53/24").unwrap();
     let server = start_router(&router, "192.168.1.100,192.168.1.110", &["--dhcp-option=option:router,192.168.1.254"]);

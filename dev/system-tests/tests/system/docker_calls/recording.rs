@@ -25,7 +25,7 @@ const SERVICE: &str = "--network lan --stop-timeout 0 --label com.docker.compose
 
 type Entries = Arc<Mutex<Vec<Value>>>;
 
-/// Starts a router that gives out its lowest free address, so that the replay gets the addresses of the recording.
+/// Starts a router that assigns its lowest free address, so that the replay gets the addresses of the recording.
 fn start_router(host: &Host, router: &Host) -> DhcpServer {
     host.add_address("eth0", "192.168.1.10/24").unwrap();
     host.add_route("0.0.0.0/0", "192.168.1.254").unwrap();
