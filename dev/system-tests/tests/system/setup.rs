@@ -39,6 +39,8 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
     assert!(output.stdout.contains(" and fd00:1:"), "{output}");
     assert!(output.stdout.ends_with("open http://jellyfin.local\n"), "{output}");
     assert_eq!(node.inspect("lan")["settings"]["mdns"], true);
+    let lock = node.daemon.run_dir().join("setup.lock");
+    assert_eq!(lan.host.run("stat", ["-c%a", lock.to_str().unwrap()]).unwrap().stdout, "600\n");
 
     let created = (state(&node.daemon), docker_networks(&node));
     let [second, third] = [(); 2].map(|()| setup.report(&node.daemon, ""));

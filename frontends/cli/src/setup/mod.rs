@@ -21,6 +21,7 @@ mod trial;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 
 use api::{Client, call};
@@ -110,7 +111,8 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 fn lock(session: &Session) -> Result<File, Error> {
     let path = with_progress("Waiting for the daemon", || session.run_dir())?.join("setup.lock");
     let failed = |source| Error::File { operation: "lock", path: path.clone(), source };
-    let file = File::create(&path).map_err(failed)?;
+    // Anyone who can read a file can lock it.
+    let file = File::options().create(true).append(true).mode(0o600).open(&path).map_err(failed)?;
     with_progress("Waiting for another setup", || file.lock()).map_err(failed)?;
     Ok(file)
 }
