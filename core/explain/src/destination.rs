@@ -252,7 +252,7 @@ pub(crate) fn find_owner<'a>(case: &Case<'a>, address: IpAddr, peer: &Side<'a>) 
         return inventory.host(host);
     }
 
-    // Only a container's own host knows the addresses that Docker or SLAAC gave it.
+    // Only a container's own host knows the addresses that Docker gave it.
     if matches!(route, Some(Route::Via { gateway: None, .. }))
         && let Some(container) = containers::locate(case, host, address)
     {

@@ -8,7 +8,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner,
+    Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, Network, NetworkId, Owner,
     PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
 };
 
@@ -165,6 +165,10 @@ pub struct Endpoint {
     pub network: NetworkId,
     /// IP and MAC addresses.
     pub ep_iface: EndpointInterface,
+    /// The interface's other IPv6 addresses, such as those from SLAAC and DHCPv6, as its host last observed them.
+    /// They have no claims. See [`Self::ips`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub learned: Vec<Ipv6Net>,
     /// ID of the endpoint's host.
     pub host: HostId,
     /// VTEP address of the endpoint's host. The field name matches libnetwork's records.
@@ -234,6 +238,23 @@ impl Endpoint {
 
     /// The maximum number of DNS aliases per endpoint.
     pub const MAX_ALIASES: usize = 32;
+
+    /// The maximum number of learned addresses. The kernel's own limit for SLAAC is 16 (`max_addresses`).
+    pub const MAX_LEARNED: usize = 32;
+
+    /// Returns the addresses by which DNS, host access and policies know the endpoint on its `network`.
+    pub fn ips(&self, network: &Network) -> Vec<IpAddr> {
+        self.ep_iface.addresses().chain(self.learned_on(network)).map(|address| address.addr()).collect()
+    }
+
+    /// Returns the part of [`Self::ips`] that Trunkline did not assign. Where no router could have provided them, a
+    /// record must not add addresses without a claim.
+    pub fn learned_on(&self, network: &Network) -> Vec<IpNet> {
+        if !network.follows_router() {
+            return Vec::new();
+        }
+        self.learned.iter().copied().map(IpNet::V6).collect()
+    }
 
     /// Returns whether the container may control its network namespace without being trusted with the host.
     pub fn has_user_namespace(&self) -> bool {

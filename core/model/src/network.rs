@@ -254,6 +254,13 @@ impl Network {
         self.subnets.iter().any(Subnet::is_ipv6)
     }
 
+    /// Returns whether containers can learn IPv6 addresses from a LAN's router. Docker's do if they have IPv6 at all,
+    /// unless the network turns `accept_ra` off.
+    pub fn follows_router(&self) -> bool {
+        let is_default = self.ipv6() && !self.options.contains_key("accept_ra");
+        !self.settings.driver.is_overlay() && (self.settings.accept_ra || is_default)
+    }
+
     /// Returns whether the network has an IPv4 subnet.
     pub fn ipv4(&self) -> bool {
         self.subnets.iter().any(|s| !s.is_ipv6())

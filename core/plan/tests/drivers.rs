@@ -79,6 +79,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         fingerprint: 0,
         identified: false,
         not_ready: false,
+        learned: Vec::new(),
         created: Timestamp(0),
     }
 }

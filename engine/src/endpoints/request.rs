@@ -177,6 +177,7 @@ impl EndpointRequest {
             container: self.container,
             identified: self.identified,
             not_ready: false,
+            learned: Vec::new(),
             fixed: false,
             static_mac: false,
             fingerprint: self.fingerprint,

@@ -45,6 +45,11 @@ pub(crate) fn is_valid_peer_address(cx: &Context, address: IpAddr) -> bool {
     validate::is_host_address(address) && !is_local
 }
 
+/// Returns whether a router could have advertised `prefix` for a LAN. None is larger than a site (RFC 6177).
+pub(crate) fn is_lan_prefix(prefix: &IpNet) -> bool {
+    prefix.addr().is_ipv6() && (48..128).contains(&prefix.prefix_len()) && !plan::is_link_local(prefix)
+}
+
 /// Reads this host's IP addresses and gateways from the kernel into the registry.
 pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
     let addresses = cx.kernel.host_addresses(None).map_err(Error::kernel("inspect", "the host's addresses"))?;
@@ -53,6 +58,7 @@ pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
 
     let mut connected = Vec::new();
     let mut local = Vec::new();
+    let mut advertised = Vec::new();
     for observed in addresses {
         connected.push(observed.address);
         let address = observed.address.addr();
@@ -60,6 +66,9 @@ pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
             && !address.is_loopback()
         {
             local.push((link.clone(), address));
+            if observed.leased && is_lan_prefix(&observed.address) {
+                advertised.push((link.clone(), observed.address.trunc()));
+            }
         }
     }
 
@@ -71,6 +80,7 @@ pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
 
     let mut registry = cx.registry.lock();
     registry.addresses.excluded.connected = connected;
+    registry.addresses.excluded.advertised = advertised;
     registry.exclude_host_and_routers(local, routers);
     Ok(())
 }

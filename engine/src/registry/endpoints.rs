@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::{IpNet, Ipv6Net};
 use kernel::LinkRef;
 use model::{Attachment, Endpoint, EndpointId, NamespaceId, NetworkId, Problem, SandboxId};
 
@@ -52,10 +53,12 @@ pub(crate) struct LocalEndpoints {
     all: BTreeMap<EndpointId, LocalEndpoint>,
     by_network: BTreeMap<NetworkId, BTreeSet<EndpointId>>,
     by_namespace: BTreeMap<NamespaceId, BTreeSet<EndpointId>>,
+    /// The prefixes that routers advertise on each network, with the endpoints that have them.
+    by_prefix: BTreeMap<(NetworkId, IpNet), BTreeSet<EndpointId>>,
     index: Index,
     /// The endpoints that are missing from `index` because they were borrowed for modification.
     unindexed: BTreeSet<EndpointId>,
-    /// The endpoints whose record in the shared store has outdated names, labels or readiness.
+    /// The endpoints whose record in the shared store has outdated names, labels, readiness or learned addresses.
     unpublished: BTreeSet<EndpointId>,
     /// The endpoints that were attached during an outage, and whose record has yet to be written.
     deferred: BTreeSet<EndpointId>,
@@ -109,6 +112,7 @@ impl LocalEndpoints {
         self.index.remove(id, index::local_keys(&endpoint));
         self.unpublished.remove(id);
         self.deferred.remove(id);
+        self.forget_prefixes(id);
         remove_from_index(&mut self.by_network, &endpoint.network, id);
         remove_from_index(&mut self.by_namespace, &endpoint.attachment.namespace, id);
         Some(endpoint)
@@ -124,6 +128,44 @@ impl LocalEndpoints {
 
         self.reindex();
         self.changes.publish(Change::LocalEndpoint(id.clone()));
+    }
+
+    /// Records the addresses and the on-link prefixes that an endpoint's interface has learned.
+    ///
+    /// Nothing is written here, because a restarted daemon reads the interface again. Only other hosts need the record.
+    pub(crate) fn set_learned(&mut self, id: &EndpointId, addresses: Vec<Ipv6Net>, prefixes: BTreeSet<IpNet>) {
+        let Some(local) = self.all.get_mut(id) else { return };
+        let network = local.endpoint.network.clone();
+        let has_other_addresses = local.endpoint.learned != addresses;
+        local.endpoint.learned = addresses;
+        if has_other_addresses {
+            self.unpublished.insert(id.clone());
+        }
+
+        let previous = self.forget_prefixes(id);
+        for prefix in &prefixes {
+            self.by_prefix.entry((network.clone(), *prefix)).or_default().insert(id.clone());
+        }
+        if has_other_addresses || previous != prefixes {
+            self.republish(id);
+        }
+    }
+
+    /// Removes an endpoint from `by_prefix`, and returns the prefixes that it had.
+    fn forget_prefixes(&mut self, id: &EndpointId) -> BTreeSet<IpNet> {
+        let mut forgotten = BTreeSet::new();
+        for ((_, prefix), holders) in &mut self.by_prefix {
+            if holders.remove(id) {
+                forgotten.insert(*prefix);
+            }
+        }
+        self.by_prefix.retain(|_, holders| !holders.is_empty());
+        forgotten
+    }
+
+    /// Returns the on-link prefixes that the endpoints on `network` have learned.
+    pub(crate) fn learned_prefixes(&self, network: &NetworkId) -> BTreeSet<IpNet> {
+        self.by_prefix.keys().filter(|(on, _)| on == network).map(|(_, prefix)| *prefix).collect()
     }
 
     /// Tells the readers of the change feed to look at an endpoint again.
@@ -174,7 +216,7 @@ impl LocalEndpoints {
         self.unpublished.insert(endpoint.id.clone());
     }
 
-    /// Returns the endpoints whose record in the shared store has outdated names, labels or readiness.
+    /// Returns the endpoints whose record in the shared store is outdated.
     pub(crate) fn unpublished(&self) -> &BTreeSet<EndpointId> {
         &self.unpublished
     }
@@ -351,6 +393,7 @@ fn differs_from_stored(own: &Endpoint, stored: &Endpoint) -> bool {
         || own.container != stored.container
         || own.options.labels != stored.options.labels
         || own.identified != stored.identified
+        || own.learned != stored.learned
         || own.not_ready != stored.not_ready
         || own.published != stored.published
 }

@@ -46,6 +46,7 @@ pub(crate) fn endpoint(key: &str, value: &[u8]) -> Result<Endpoint, Error> {
 
     let count = endpoint.ep_iface.addresses().count();
     check(key, count <= EndpointInterface::MAX_ADDRESSES, "the endpoint has too many IP addresses")?;
+    check(key, endpoint.learned.len() <= Endpoint::MAX_LEARNED, "the endpoint has too many learned addresses")?;
 
     let owner = endpoint.owner.as_ref();
     let printable = owner.is_none_or(|owner| is_printable(&owner.container) && is_printable(&owner.ifname));

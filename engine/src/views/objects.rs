@@ -61,7 +61,7 @@ pub(crate) fn list_networks_with_local_endpoints(cx: &Context, managers: &Manage
 
 /// Looks up a network by name or ID.
 pub(crate) fn get_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
-    managers.dhcp.refresh_slaac_addresses(cx);
+    managers.dhcp.refresh_learned_addresses(cx);
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
     managers.floating.refresh(cx);
@@ -109,7 +109,7 @@ fn local_network_view(cx: &Context, managers: &Managers, registry: &Registry, ne
 
 /// Lists the endpoints of all hosts, oldest first.
 pub(crate) fn list_endpoints(cx: &Context, managers: &Managers) -> Vec<EndpointView> {
-    managers.dhcp.refresh_slaac_addresses(cx);
+    managers.dhcp.refresh_learned_addresses(cx);
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
     managers.floating.refresh(cx);
@@ -289,7 +289,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         egress: egress_view(network, endpoint),
         policy: None,
         lease: None,
-        advertised: Vec::new(),
+        advertised: endpoint.learned_on(network),
         lease6: None,
         health: health(registry.endpoints.problem(&endpoint.id)),
         created: endpoint.created,

@@ -46,6 +46,7 @@ mod lost_parent;
 mod network_update;
 mod networks;
 mod ordering;
+mod policy_addresses;
 mod policy_records;
 mod probes;
 mod route_export;

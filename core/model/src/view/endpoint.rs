@@ -95,7 +95,7 @@ pub struct EndpointView {
     /// DHCPv4 lease. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
-    /// IPv6 addresses obtained through SLAAC or DHCPv6. Reported only by the endpoint's own host.
+    /// IPv6 addresses obtained through SLAAC or DHCPv6.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advertised: Vec<IpNet>,
     /// DHCPv6 lease. Reported only by the endpoint's own host.

@@ -16,6 +16,8 @@ pub(crate) struct ExcludedAddresses {
     local: Vec<(String, IpAddr)>,
     /// The subnets of this host's addresses, and its gateways.
     pub(crate) connected: Vec<ipnet::IpNet>,
+    /// The IPv6 prefixes that this host has learned from routers, with their interface names.
+    pub(crate) advertised: Vec<(String, ipnet::IpNet)>,
     /// The next hops of this host's routes.
     routers: Vec<IpAddr>,
     /// The configured DNS servers and store endpoints, each with a description.

@@ -1,10 +1,8 @@
 //! Implements [`Manager`] for DHCP.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use kernel::KernelEvent;
 use model::view::{EndpointView, Finding, Health};
 use model::{Endpoint, EndpointId, Network, NetworkId, Subject};
@@ -19,7 +17,10 @@ use crate::managers::{Manager, Repair};
 impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
         self.load_settings(cx)?;
-        self.load_leases(cx)
+        self.load_leases(cx)?;
+        // The other managers would otherwise remove the routes and rules for these addresses.
+        self.refresh_learned_addresses(cx);
+        Ok(())
     }
 
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
@@ -85,7 +86,7 @@ impl Manager for DhcpManager {
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         self.follow_parents(cx, event);
         if let KernelEvent::SandboxChanged(namespace) = event {
-            self.follow_slaac_addresses(cx, namespace);
+            self.follow_sandbox(cx, namespace);
         }
         Vec::new()
     }
@@ -97,13 +98,16 @@ impl Manager for DhcpManager {
         Ok(())
     }
 
-    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.restore_address6(cx, endpoint);
+        if network.follows_router() {
+            self.observe_link(cx, endpoint);
+        }
         Ok(())
     }
 
     fn reconcile(&self, cx: &Context) {
-        // Advertised addresses are read without the endpoint's lock, so an entry can outlive its teardown.
+        // A background thread can add an entry just after the endpoint's teardown.
         let registry = cx.registry.lock();
         self.endpoints.lock().retain(|id, _| registry.endpoints.contains_key(id));
     }
@@ -122,14 +126,9 @@ impl Manager for DhcpManager {
 
     fn describe_endpoint(&self, view: &mut EndpointView) {
         let endpoints = self.endpoints.lock();
-        let Some(DynamicAddresses { lease, lease6, advertised, .. }) = endpoints.get(&view.id) else { return };
+        let Some(DynamicAddresses { lease, lease6 }) = endpoints.get(&view.id) else { return };
         view.lease = lease.as_ref().map(|held| held.lease.clone());
         view.lease6 = lease6.as_ref().map(|held| held.lease.clone());
-
-        view.advertised.clone_from(advertised);
-        if let Some(held) = lease6 {
-            view.advertised.push(IpNet::from(IpAddr::V6(held.lease.address)));
-        }
 
         if matches!(view.health, Health::Ready)
             && let Some(held) = lease

@@ -1,4 +1,4 @@
-//! Tracks the SLAAC and DHCPv6 addresses of endpoints on networks with `accept_ra`.
+//! Obtains DHCPv6 addresses for endpoints on networks with `accept_ra`.
 //!
 //! The kernel configures SLAAC addresses. The daemon runs DHCPv6 if the router sets the M flag (RFC 4861 section 4.2),
 //! and saves the lease in the local store (`lease6/<nid>/<eid>/`). An attach does not wait for either kind of address.
@@ -10,13 +10,13 @@ use std::time::Duration;
 use dhcp::v6;
 use ipnet::{IpNet, Ipv6Net};
 use kernel::Netns;
-use model::{Endpoint, Lease6, LeaseClient, NamespaceId, Network, NetworkId, Timestamp};
+use model::{Endpoint, Lease6, LeaseClient, Network, NetworkId, Timestamp};
 use plan::{LinkTag, ObservedLink, Op};
 use store::Txn;
 
 use crate::context::events::EventKind;
 use crate::context::{Context, system};
-use crate::endpoints::{guards, sandbox};
+use crate::endpoints::guards;
 use crate::interfaces::{lan, namespaces};
 use crate::managers::dhcp::lease::MAX_SLEEP;
 use crate::managers::dhcp::lease_keys::LEASES6;
@@ -32,33 +32,6 @@ const FAST_POLL_PERIOD_MS: u64 = 30_000;
 const FAST_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl DhcpManager {
-    /// Refreshes the cached SLAAC addresses of all local endpoints from the kernel.
-    pub(crate) fn refresh_slaac_addresses(&self, cx: &Context) {
-        for (_, endpoint) in autoconf_endpoints(cx, |_| true) {
-            self.observe_link(cx, &endpoint);
-        }
-    }
-
-    /// Refreshes the cached SLAAC addresses of the endpoints in one sandbox.
-    pub(super) fn follow_slaac_addresses(&self, cx: &Context, namespace: &NamespaceId) {
-        let registry = cx.registry.lock();
-        let mut endpoints: Vec<Endpoint> = registry.endpoints.inside(namespace).into_iter().cloned().collect();
-        endpoints.retain(|endpoint| registry.networks.get(&endpoint.network).is_some_and(|on| on.settings.accept_ra));
-        drop(registry);
-
-        for endpoint in &endpoints {
-            self.observe_link(cx, endpoint);
-        }
-    }
-
-    /// Reads an endpoint's interface and caches its SLAAC addresses. Returns `None` if the interface cannot be read.
-    fn observe_link(&self, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
-        // Ignore errors, because deleted sandboxes are detected elsewhere.
-        let observed = sandbox::observe_endpoint(cx, endpoint).ok()?.pop()?;
-        self.set_advertised(&endpoint.id, observed.advertised.addresses.clone());
-        Some(observed)
-    }
-
     /// Obtains and renews DHCPv6 leases. Returns the delay until the next pass.
     pub(super) fn renew_leases6(&self, cx: &Context) -> Duration {
         // After one timeout, skip the network's other endpoints in this pass.
@@ -158,10 +131,15 @@ impl DhcpManager {
         match client::run_exchange(cx, &lan, &mut exchange, &|| false)? {
             v6::Outcome::Lease(lease) => {
                 save_lease6(cx, endpoint, &lease)?;
-                self.host_access.set_leased_address6(&endpoint.id, lease.address.into());
                 let before = held.map(|held| held.lease.address);
+
+                // The kernel reports the address at once, and behind a guard, it counts only with its lease.
+                let observing = self.observing.lock();
                 assign_address6(cx, endpoint, link, before, &lease)?;
                 self.set_lease6(&endpoint.id, HeldLease6::new(lease));
+                drop(observing);
+
+                self.observe_link(cx, endpoint);
                 Ok(true)
             }
             v6::Outcome::Revoked => {

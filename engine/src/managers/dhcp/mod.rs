@@ -10,6 +10,7 @@ mod identity;
 mod ipv6_autoconf;
 mod kept;
 mod lan_settings;
+mod learned;
 pub(crate) mod lease;
 mod lease6;
 pub(crate) mod lease_keys;
@@ -70,14 +71,14 @@ pub(crate) struct DhcpManager {
     last_pass: Mutex<Option<(Instant, Timestamp)>>,
     /// When the DHCPv6 thread last read the interfaces of all endpoints.
     last_full_pass6: Mutex<Option<Timestamp>>,
+    /// Keeps an older reading of an interface from replacing a newer one. Taken after object locks, before all others.
+    observing: Mutex<()>,
 }
 
 #[derive(Default)]
 struct DynamicAddresses {
     lease: Option<HeldLease>,
     lease6: Option<HeldLease6>,
-    /// The addresses from router advertisements, as last observed.
-    advertised: Vec<IpNet>,
 }
 
 impl DhcpManager {
@@ -96,6 +97,7 @@ impl DhcpManager {
             subnet_claims: Mutex::default(),
             last_pass: Mutex::default(),
             last_full_pass6: Mutex::default(),
+            observing: Mutex::default(),
         }
     }
 
@@ -157,12 +159,7 @@ impl DhcpManager {
     }
 
     fn set_lease6(&self, id: &EndpointId, lease: HeldLease6) {
-        self.host_access.set_leased_address6(id, lease.lease.address.into());
         self.endpoints.lock().entry(id.clone()).or_default().lease6 = Some(lease);
-    }
-
-    fn set_advertised(&self, id: &EndpointId, addresses: Vec<IpNet>) {
-        self.endpoints.lock().entry(id.clone()).or_default().advertised = addresses;
     }
 
     /// Returns the registered endpoints that have an IPv4 lease for which `filter` returns `true`.

@@ -82,7 +82,8 @@ impl DnsManager {
 /// Returns the name of the container that has `address` on the network of `neighbor`.
 fn container_at(registry: &Registry, neighbor: &Endpoint, address: IpAddr) -> Option<String> {
     let mut neighbors = names::ready_endpoints(registry).filter(|other| other.network == neighbor.network);
-    neighbors.find(|other| other.ep_iface.addresses().any(|own| own.addr() == address)).map(Endpoint::display_name)
+    let network = registry.networks.get(&neighbor.network)?;
+    neighbors.find(|other| other.ips(network).contains(&address)).map(Endpoint::display_name)
 }
 
 /// Returns whether the endpoint holds a hostname or an alias. Its container's name does not count, because it has that

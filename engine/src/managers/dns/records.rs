@@ -11,36 +11,21 @@ use crate::interfaces::namespaces;
 use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
 use crate::registry::Registry;
 
-/// The IPv6 addresses that were last observed on an endpoint's interface.
-#[derive(Debug, Clone, Default)]
-pub(super) struct ObservedAddresses {
-    /// The addresses from router advertisements, which get AAAA records.
-    pub(super) autoconfigured: Vec<IpAddr>,
-    /// All other addresses, including any that the container added itself.
-    pub(super) others: Vec<IpAddr>,
-}
-
 impl DnsManager {
-    /// Returns the record of an endpoint, or `None` if its network is unknown.
+    /// Returns the record of an endpoint, or `None` if its network is unknown. It may also query from `sources`.
     pub(super) fn endpoint_record(
         &self,
         registry: &Registry,
         endpoint: &Endpoint,
-        mut observed: ObservedAddresses,
+        mut sources: Vec<IpAddr>,
     ) -> Option<DnsEndpoint> {
         let network = registry.networks.get(&endpoint.network)?;
         if network.settings.guards(&endpoint.container) {
-            // The container could otherwise pose as another client, or publish another container's address.
-            for addresses in [&mut observed.autoconfigured, &mut observed.others] {
-                addresses.retain(|address| plan::guard::is_autoconfigured(endpoint, *address));
-            }
+            // The container could otherwise pose as another client.
+            sources.retain(|address| plan::guard::is_autoconfigured(endpoint, *address));
         }
 
-        let mut addresses: Vec<IpAddr> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-        if let Some(leased) = self.leases.address6_of(&endpoint.id) {
-            addresses.push(IpAddr::V6(leased));
-        }
-        addresses.extend(observed.autoconfigured);
+        let addresses = endpoint.ips(network);
 
         let mdns = if mdns::is_enabled(registry, network) { Some(mdns::record(endpoint, &addresses)) } else { None };
         let availability = self.availability(endpoint);
@@ -66,7 +51,7 @@ impl DnsManager {
             restricted: restricted_names(endpoint),
             hidden: is_internal(network) || !network.settings.dns || !trust::is_accepted(registry, network),
             mdns,
-            local: is_local.then(|| self.local_record(registry, network, endpoint, observed.others)),
+            local: is_local.then(|| self.local_record(registry, network, endpoint, sources)),
         })
     }
 

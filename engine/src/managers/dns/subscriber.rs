@@ -12,22 +12,15 @@ use model::mdns::MdnsStatus;
 use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, Settings};
 
 use crate::cluster::sync::trust;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::endpoints::sandbox;
 use crate::interfaces::namespaces;
-use crate::managers::dns::records::ObservedAddresses;
 use crate::managers::dns::{DnsManager, names};
 use crate::registry::Registry;
 use crate::registry::change::Change;
 
-/// Interval for polling what is not in the change feed: leases, IPv6 addresses, network settings and down hosts.
+/// Interval for polling what is not in the change feed: leases, query sources, network settings and down hosts.
 const POLL_INTERVAL: Duration = Duration::from_millis(900);
-
-/// Age up to which an endpoint's interface is read in every poll. Routers advertise within seconds (RFC 4861).
-const AUTOCONF_PERIOD_MS: u64 = 30_000;
-
-/// Number of polls after which the interfaces of older endpoints are read again.
-const SLOW_POLLS: u64 = 30;
 
 /// A subscription to changes in endpoint records. A slow subscriber delays only attaches to networks with DNS.
 pub struct DnsSubscriber {
@@ -36,8 +29,8 @@ pub struct DnsSubscriber {
     /// The position in the change feed, or `None` until the initial snapshot was sent.
     cursor: Option<u64>,
     last_poll: Instant,
-    polls: u64,
-    observed: BTreeMap<EndpointId, ObservedAddresses>,
+    /// The addresses from which endpoints on IPv6-only LANs may query, including floating ones.
+    observed: BTreeMap<EndpointId, Vec<IpAddr>>,
     /// The polled records and settings as of the last poll.
     records: BTreeMap<EndpointId, DnsEndpoint>,
     settings: BTreeMap<NetworkId, (Settings, bool)>,
@@ -62,7 +55,6 @@ impl DnsSubscriber {
             cx: Arc::clone(cx),
             cursor: None,
             last_poll: Instant::now(),
-            polls: 0,
             observed: BTreeMap::new(),
             records: BTreeMap::new(),
             settings: BTreeMap::new(),
@@ -180,12 +172,11 @@ impl DnsSubscriber {
     fn poll(&mut self) -> Vec<EndpointId> {
         self.observe_addresses();
         self.last_poll = Instant::now();
-        self.polls += 1;
 
         let registry = self.cx.registry.lock();
         let records: BTreeMap<_, _> = registry
             .ready_networks()
-            .filter(|network| network.settings.dhcp || has_unassigned_addresses(network))
+            .filter(|network| network.settings.dhcp || is_ipv6_only_lan(network))
             .flat_map(|network| registry.endpoints.on(&network.id))
             .filter_map(|endpoint| Some((endpoint.id.clone(), self.record(&registry, endpoint)?)))
             .collect();
@@ -216,21 +207,20 @@ impl DnsSubscriber {
         changed
     }
 
-    /// Reads the IPv6 addresses of the endpoints that can have more than those in their record.
+    /// Reads the IPv6 addresses of the endpoints whose queries the DNS server would otherwise ignore.
     fn observe_addresses(&mut self) {
         let due: Vec<Endpoint> = {
             let registry = self.cx.registry.lock();
             self.observed.retain(|id, _| registry.endpoints.contains_key(id));
-            due_for_observation(&registry, self.polls.is_multiple_of(SLOW_POLLS))
+            let networks = registry.ready_networks().filter(|network| is_ipv6_only_lan(network));
+            networks.flat_map(|network| registry.ready_endpoints(&network.id)).collect()
         };
 
-        let ipv6 = |all: &[IpNet]| all.iter().map(IpNet::addr).filter(IpAddr::is_ipv6).collect();
         for endpoint in due.iter().filter(|endpoint| namespaces::netns_of(&endpoint.attachment) != Netns::Host) {
             // Ignore errors, because deleted sandboxes are detected elsewhere.
             for link in sandbox::observe_endpoint(&self.cx, endpoint).unwrap_or_default() {
-                let autoconfigured = ipv6(&link.advertised.addresses);
-                let others = ipv6(&link.addresses);
-                self.observed.insert(endpoint.id.clone(), ObservedAddresses { autoconfigured, others });
+                let sources = link.addresses.iter().map(IpNet::addr).filter(IpAddr::is_ipv6).collect();
+                self.observed.insert(endpoint.id.clone(), sources);
             }
         }
     }
@@ -239,26 +229,6 @@ impl DnsSubscriber {
 /// Returns a network's settings, and whether this host accepts the network.
 fn polled_settings(registry: &Registry, network: &Network) -> (Settings, bool) {
     (network.settings.clone(), trust::is_accepted(registry, network))
-}
-
-/// Returns the endpoints whose interfaces a poll must read.
-fn due_for_observation(registry: &Registry, is_slow_poll: bool) -> Vec<Endpoint> {
-    let now = system::now();
-    let mut due = Vec::new();
-    for network in registry.ready_networks().filter(|network| has_unassigned_addresses(network)) {
-        for endpoint in registry.ready_endpoints(&network.id) {
-            let is_new = now.0.saturating_sub(endpoint.created.0) < AUTOCONF_PERIOD_MS;
-            if is_slow_poll || is_ipv6_only_lan(network) || is_new {
-                due.push(endpoint);
-            }
-        }
-    }
-    due
-}
-
-/// Returns whether the DNS server needs to know the addresses that Trunkline did not assign to the network's endpoints.
-fn has_unassigned_addresses(network: &Network) -> bool {
-    (network.settings.dns && network.settings.accept_ra) || is_ipv6_only_lan(network)
 }
 
 /// Returns whether the DNS server ignores the network's queries unless it knows their source address.

@@ -1,7 +1,7 @@
 //! Tracks the IP and MAC addresses at which the host reaches each container on a LAN.
 //!
-//! The record of an endpoint has neither the addresses that it learns from a router, nor a MAC address that it sets
-//! later. Both are read from its interface whenever the kernel reports a change.
+//! The record of an endpoint lacks a MAC address that it sets later, so that is read whenever the kernel reports a
+//! change.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,13 +15,10 @@ use crate::context::Context;
 use crate::endpoints::sandbox::{self, SandboxLinks};
 use crate::interfaces::host_ip;
 use crate::managers::host_access::HostAccessManager;
-use crate::managers::host_access::lan_sources::{self, Lan};
+use crate::managers::host_access::lan_sources::Lan;
 use crate::reconcile::orphaned_links::OrphanedLink;
 
-/// The most learned addresses that are followed per endpoint. The kernel's own limit for SLAAC is 16 (`max_addresses`).
-const MAX_LEARNED: usize = 32;
-
-/// The state of a container's interface that its record does not determine.
+/// The state of a container's interface that can change after its attach, as the host's routes reflect it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Interface {
     mac: Option<MacAddr>,
@@ -34,17 +31,8 @@ impl Interface {
         Self { mac: endpoint.ep_iface.mac, learned: Vec::new() }
     }
 
-    fn observed(network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Self {
-        let mut learned = Vec::new();
-        for address in links.addresses.iter().filter(|address| !plan::is_link_local(address)) {
-            let is_assigned = endpoint.ep_iface.addresses().any(|assigned| assigned.addr() == address.addr());
-            if lan_sources::follows_router(network) && address.addr().is_ipv6() && !is_assigned {
-                learned.push(address.addr());
-            }
-        }
-        learned.sort();
-        learned.truncate(MAX_LEARNED);
-
+    fn observed(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Self {
+        let learned = learned_addresses(cx, network, endpoint);
         // A guard passes only the assigned MAC address.
         let mac = if network.settings.guards(&endpoint.container) { endpoint.ep_iface.mac } else { links.link.mac };
         Self { mac, learned }
@@ -52,9 +40,9 @@ impl Interface {
 }
 
 impl HostAccessManager {
-    /// Records the DHCPv6 address of an endpoint, before it is assigned.
-    pub(crate) fn set_leased_address6(&self, endpoint: &EndpointId, address: IpAddr) {
-        self.leases6.lock().insert(endpoint.clone(), address);
+    /// Returns whether the endpoint's learned addresses differ from those that the host's routes reflect.
+    pub(super) fn has_outdated_routes(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> bool {
+        learned_addresses(cx, network, endpoint) != self.interface_of(endpoint).learned
     }
 
     /// Updates the host's routes if `links` show that the endpoint's addresses have changed.
@@ -65,7 +53,7 @@ impl HostAccessManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        let observed = Interface::observed(network, endpoint, links);
+        let observed = Interface::observed(cx, network, endpoint, links);
         if *self.interfaces.lock().entry(endpoint.id.clone()).or_insert(Interface::assigned(endpoint)) == observed {
             return Ok(());
         }
@@ -73,7 +61,8 @@ impl HostAccessManager {
         // Read the interface again under the lock, so that an older observation cannot replace a newer one.
         let _guard = super::addresses::lock_host_access(cx, &network.id);
         let Some(links) = sandbox::observe_sandbox(cx, endpoint)? else { return Ok(()) };
-        self.interfaces.lock().insert(endpoint.id.clone(), Interface::observed(network, endpoint, &links));
+        let observed = Interface::observed(cx, network, endpoint, &links);
+        self.interfaces.lock().insert(endpoint.id.clone(), observed);
         self.update_existing_link(cx, &network.id)
     }
 
@@ -85,7 +74,7 @@ impl HostAccessManager {
             }
             // Other checks report a sandbox that cannot be inspected.
             if let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) {
-                let observed = Interface::observed(network, endpoint, &links);
+                let observed = Interface::observed(cx, network, endpoint, &links);
                 self.interfaces.lock().entry(endpoint.id.clone()).or_insert(observed);
             }
         }
@@ -93,7 +82,6 @@ impl HostAccessManager {
 
     pub(super) fn forget_endpoint(&self, endpoint: &EndpointId) {
         self.interfaces.lock().remove(endpoint);
-        self.leases6.lock().remove(endpoint);
     }
 
     /// Discards the observations that have outlived their endpoints, because they were made without their locks.
@@ -111,7 +99,7 @@ impl HostAccessManager {
         let mut all = Vec::new();
         let needed = host_ip::needed_addresses(cx);
         for endpoint in &endpoints {
-            let learned = self.learned_destinations(network, lan, endpoint);
+            let learned = self.learned_destinations(lan, endpoint);
             all.extend(learned.into_iter().filter(|destination| !needed.contains(&destination.address)));
         }
 
@@ -142,17 +130,12 @@ impl HostAccessManager {
         addresses.filter_map(|address| assigned_destination(network, lan, address.addr(), mac)).collect()
     }
 
-    fn learned_destinations(&self, network: &Network, lan: &Lan, endpoint: &Endpoint) -> Vec<Destination> {
+    fn learned_destinations(&self, lan: &Lan, endpoint: &Endpoint) -> Vec<Destination> {
         let Interface { mac: Some(mac), learned } = self.interface_of(endpoint) else { return Vec::new() };
-        let leased = self.leases6.lock().get(&endpoint.id).copied();
 
         let mut destinations = Vec::new();
         for address in learned {
-            // A guarded container can add any address, but its guard passes only these.
-            let is_proven = leased == Some(address) || is_derived_from(address, mac);
-            if (is_proven || !network.settings.guards(&endpoint.container))
-                && let Ok(source) = lan.source_for(address, true)
-            {
+            if let Ok(source) = lan.source_for(address, true) {
                 destinations.push(Destination { address, source, mac: Some(mac) });
             }
         }
@@ -177,12 +160,10 @@ fn assigned_destination(network: &Network, lan: &Lan, address: IpAddr, mac: MacA
     Some(Destination { address, source, mac: Some(mac) })
 }
 
-/// Returns whether `address` has the EUI-64 interface identifier of `mac`.
-fn is_derived_from(address: IpAddr, mac: MacAddr) -> bool {
-    match (address, plan::overlay::link_local(mac)) {
-        (IpAddr::V6(address), IpAddr::V6(derived)) => address.segments()[4..] == derived.segments()[4..],
-        _ => false,
-    }
+/// Reads an endpoint's learned addresses from the registry, because the caller's copy may predate them.
+fn learned_addresses(cx: &Context, network: &Network, endpoint: &Endpoint) -> Vec<IpAddr> {
+    let learned = cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint).learned_on(network);
+    learned.iter().map(|address| address.addr()).collect()
 }
 
 /// Reports the assigned addresses of `endpoints` to which the host has no route.

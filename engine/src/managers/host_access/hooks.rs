@@ -130,6 +130,14 @@ impl Manager for HostAccessManager {
         Ok(())
     }
 
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        // No event reports an address that a container has learned before its sandbox was watched.
+        if uses_macvlan(network) && self.has_outdated_routes(cx, network, endpoint) {
+            self.follow_sandbox(cx, &endpoint.attachment.namespace);
+        }
+        Ok(())
+    }
+
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let differences = self.link_drift(cx)?;
         let mut findings = differences.foreign;

@@ -53,7 +53,7 @@ impl Lan {
         // Any device can act as a DHCP server or a router, so what they assign must be in a prefix of the parent.
         for found in on_parent.iter().filter(|found| !found.tentative) {
             let is_served =
-                if found.address.addr().is_ipv4() { network.settings.dhcp } else { follows_router(network) };
+                if found.address.addr().is_ipv4() { network.settings.dhcp } else { network.follows_router() };
             let prefix = lan_prefix(found.address);
             if is_served && !lan.sources.iter().any(|(known, _)| *known == prefix) {
                 lan.sources.push((prefix, found.address.addr()));
@@ -128,12 +128,6 @@ impl Lan {
     pub(super) fn has_what_it_needs(&self) -> bool {
         self.needs == families(&self.own)
     }
-}
-
-/// Returns whether containers can learn IPv6 addresses from the router. Docker's do if they have IPv6 at all, unless
-/// the network turns `accept_ra` off.
-pub(super) fn follows_router(network: &Network) -> bool {
-    network.settings.accept_ra || (network.ipv6() && !network.options.contains_key("accept_ra"))
 }
 
 /// Returns the families of `addresses`, with IPv4 first.

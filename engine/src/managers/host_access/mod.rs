@@ -53,8 +53,6 @@ pub(crate) struct HostAccessManager {
     yielded: Mutex<BTreeMap<NetworkId, BTreeMap<IpAddr, Instant>>>,
     /// The containers' interfaces, as last observed.
     interfaces: Mutex<BTreeMap<EndpointId, Interface>>,
-    /// The containers' DHCPv6 addresses.
-    leases6: Mutex<BTreeMap<EndpointId, IpAddr>>,
     /// The network's name and the host's source addresses for which each interface was last updated.
     applied: Mutex<BTreeMap<NetworkId, (Name, Vec<Source>)>>,
     /// The host's addresses for which each network's containers were last updated. Taken before the registry lock.

@@ -96,8 +96,8 @@ impl Manager for PolicyManager {
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         self.on_link_event(cx, event);
-        // The host's subnets are not part of the internet.
-        if matches!(event, KernelEvent::AddressesChanged) {
+        // The host's subnets are not part of the internet, and a container may have learned an address or a prefix.
+        if matches!(event, KernelEvent::AddressesChanged | KernelEvent::SandboxChanged(_)) {
             self.sync_or_log(cx);
         }
         Vec::new()

@@ -34,8 +34,10 @@ pub(super) struct SandboxFirewalls {
 type Peer = (Identity, Vec<IpAddr>);
 
 fn peer(network: &Network, endpoint: &Endpoint) -> Peer {
-    let link_local = plan::overlay::neighbors(endpoint).map(|entry| entry.address);
-    let addresses = endpoint.ep_iface.addresses().map(|address| address.addr()).chain(link_local).collect();
+    let mut addresses = endpoint.ips(network);
+    if network.settings.accept_ra || endpoint.ep_iface.addrv6.is_some() {
+        addresses.extend(endpoint.ep_iface.mac.map(plan::overlay::link_local));
+    }
     (identity::identity(network, endpoint), addresses)
 }
 

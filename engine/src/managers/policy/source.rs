@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+use model::Network;
 use parking_lot::Mutex;
 use policy::{Compiled, Peer, Policy, Subnets, internet};
 use store::{Entry, EventKind, Txn};
@@ -15,6 +17,7 @@ use crate::cluster::sync::trust;
 use crate::context::Context;
 use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::record::PolicyRecord;
+use crate::registry::Registry;
 use crate::registry::change::Change;
 use crate::schema::{POLICY, access, keys};
 
@@ -96,13 +99,13 @@ impl PolicySource {
 
         let mut subnets = Subnets::new();
         for network in state.peer_networks.iter().filter_map(|name| registry.networks.named(name)) {
-            let prefixes = trust::accepted_subnets(&registry, network);
+            let prefixes = prefixes_of(&registry, network);
             if !prefixes.is_empty() {
                 subnets.insert(network.name.to_string(), prefixes);
             }
         }
         if state.peer_networks.contains(internet::LOCAL) {
-            let managed = registry.networks.values().flat_map(|network| trust::accepted_subnets(&registry, network));
+            let managed = registry.networks.values().flat_map(|network| prefixes_of(&registry, network));
             let local = managed.chain(registry.addresses.excluded.connected.iter().copied());
             subnets.insert(internet::LOCAL.into(), internet::local_prefixes(local));
         }
@@ -235,4 +238,23 @@ impl PolicySource {
             }
         }
     }
+}
+
+/// Returns the subnets of `network`, and the prefixes that its routers advertise to this host or its containers.
+fn prefixes_of(registry: &Registry, network: &Network) -> Vec<IpNet> {
+    let subnets = trust::accepted_subnets(registry, network);
+    if !network.follows_router() {
+        return subnets;
+    }
+
+    let mut prefixes = registry.endpoints.learned_prefixes(&network.id);
+    let host = &registry.addresses.excluded;
+    // On a host at another site, the interface with the parent's name leads elsewhere.
+    let is_on_lan =
+        registry.endpoints.count_on(&network.id) > 0 || host.connected.iter().any(|own| subnets.contains(&own.trunc()));
+    if is_on_lan && let Some(parent) = &network.parent {
+        prefixes.extend(host.advertised.iter().filter(|(link, _)| link == parent.as_str()).map(|(_, prefix)| *prefix));
+    }
+    prefixes.extend(subnets);
+    prefixes.into_iter().collect()
 }

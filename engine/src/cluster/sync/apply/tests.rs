@@ -58,6 +58,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         fingerprint: 0,
         identified: false,
         not_ready: false,
+        learned: Vec::new(),
         created: model::Timestamp(0),
     }
 }
