@@ -131,6 +131,22 @@ impl Inventory {
         self.network(id).is_some_and(|network| network.driver == DriverKind::Overlay)
     }
 
+    /// Returns the endpoints that share the port of `endpoint` on Docker's egress bridge, if that leads to `address`.
+    pub(crate) fn sharing_egress(&self, endpoint: &EndpointView, address: IpAddr) -> Vec<&EndpointView> {
+        let Some(own) = self.network(&endpoint.network_id) else { return Vec::new() };
+        let has_egress = |network: &NetworkView| network.driver == DriverKind::Overlay && !network.internal;
+        let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == model::Runtime::Docker);
+        let is_on_overlay = address.is_multicast() || own.subnets.iter().any(|it| it.subnet.prefix.contains(&address));
+        // A dual-stack overlay has an egress interface of its own for IPv6.
+        let has_own_port = address.is_ipv6() && endpoint.egress.is_some();
+        if !is_docker || !has_egress(own) || is_on_overlay || has_own_port || endpoint.container.id.is_none() {
+            return Vec::new();
+        }
+
+        let all = self.networks.iter().filter(|network| has_egress(network)).flat_map(|network| &network.endpoints);
+        all.filter(|other| other.host == endpoint.host && other.container.id == endpoint.container.id).collect()
+    }
+
     /// Returns a host's name. Each host chooses its own, so one that is not unique comes with the ID.
     pub(crate) fn host_name(&self, id: &HostId) -> String {
         let Some((_, name, _)) = self.hosts.iter().find(|(host, ..)| host == id) else { return id.short().to_owned() };

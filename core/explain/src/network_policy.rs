@@ -175,7 +175,7 @@ fn evaluate_side<'a>(
     let subject = identity(endpoint);
     let peer = peer.map(identity);
     let packet = Packet { subject: &subject, direction, address: other, peer: peer.as_ref(), protocol: number, port };
-    let verdict = evaluate(inventory.policies.policies(), inventory.policies.subnets(), &packet);
+    let verdict = evaluate_port(inventory, endpoint, &packet);
     Some(Decision {
         side,
         subject,
@@ -193,7 +193,18 @@ pub fn allows_ping(inventory: &Inventory, endpoint: &EndpointView, direction: Di
 
     let protocol = if address.is_ipv4() { IPPROTO_ICMP } else { IPPROTO_ICMPV6 };
     let packet = Packet { subject: &identity(endpoint), direction, address, peer: peer.as_ref(), protocol, port: 0 };
-    evaluate(inventory.policies.policies(), inventory.policies.subnets(), &packet).is_allowed()
+    evaluate_port(inventory, endpoint, &packet).is_allowed()
+}
+
+/// Evaluates a packet of `endpoint` against the policies of all endpoints that share the port that it passes.
+fn evaluate_port<'a>(inventory: &'a Inventory, endpoint: &EndpointView, packet: &Packet<'_>) -> Verdict<'a> {
+    let compiled = &inventory.policies;
+    let mut verdict = evaluate(compiled.policies(), compiled.subnets(), packet);
+    for sibling in inventory.sharing_egress(endpoint, packet.address) {
+        let shared = Packet { subject: &identity(sibling), peer: None, ..*packet };
+        verdict = verdict.union(evaluate(compiled.policies(), compiled.subnets(), &shared));
+    }
+    verdict
 }
 
 fn has_address(endpoint: &EndpointView, address: IpAddr) -> bool {
@@ -285,7 +296,7 @@ impl Decision<'_> {
 
         let step = Step::failed(StepKind::Firewall, Cause::PolicyDrop, place, summary).notes(rules);
         Some(match self.subject.container {
-            Some(_) if !isolating.iter().any(|policy| policy.selects(&self.subject)) => step
+            Some(_) if !isolating.iter().any(|policy| policy.selector.matches(&self.subject)) => step
                 .note(format!("The labels of {name} are unknown or come from its image, so no rule applies to it"))
                 .defer_to_check("Run `trunkline check` on its host, and follow the hint"),
             Some(_) => step.with_fix(format!("Add an {direction} rule for it, and apply the policy again")),

@@ -100,7 +100,7 @@ impl Compiled {
 
     /// Returns the rules that apply to an endpoint in `direction`, or `None` if it is not isolated.
     pub fn rules(&self, identity: &Identity, direction: Direction) -> Option<Vec<&Rule>> {
-        let profile = self.profile(identity, direction)?;
+        let profile = self.profile(&[identity], direction)?;
         Some(self.rules_of(&profile).collect())
     }
 
@@ -108,7 +108,7 @@ impl Compiled {
     ///
     /// These are the servers that it could query itself. If those include the internet, nothing is left to protect.
     pub fn dns_servers(&self, identity: &Identity) -> Option<Vec<RangeInclusive<IpAddr>>> {
-        let profile = self.profile(identity, Direction::Egress)?;
+        let profile = self.profile(&[identity], Direction::Egress)?;
         if self.rules_of(&profile).any(|rule| rule.services.iter().any(has_dns) && rule.peers.iter().any(is_internet)) {
             return None;
         }
@@ -117,9 +117,9 @@ impl Compiled {
         Some(blocks.into_iter().filter(|block| has_dns(&block.services)).map(|block| block.addresses).collect())
     }
 
-    /// Returns the profile of an endpoint, or `None` if it is not isolated.
-    pub(crate) fn profile(&self, identity: &Identity, direction: Direction) -> Option<Profile> {
-        if !self.isolates(identity, direction) {
+    /// Returns the profile of the endpoints that share a port, or `None` if none of them is isolated.
+    pub(crate) fn profile(&self, identities: &[&Identity], direction: Direction) -> Option<Profile> {
+        if !identities.iter().any(|identity| self.isolates(identity, direction)) {
             return None;
         }
 
@@ -127,7 +127,7 @@ impl Compiled {
             .policies
             .iter()
             .enumerate()
-            .filter(|(_, policy)| policy.rules(direction).is_some() && policy.selects(identity))
+            .filter(|(_, policy)| policy.rules(direction).is_some() && identities.iter().any(|it| policy.selects(it)))
             .map(|(index, _)| index)
             .collect();
         Some(Profile { direction, policies })

@@ -52,6 +52,20 @@ impl Verdict<'_> {
     pub fn is_allowed(&self) -> bool {
         !matches!(self, Self::Dropped { .. })
     }
+
+    /// Combines the verdicts for two endpoints that share a port. Either one can isolate it, and either can allow.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        match (self, other) {
+            (allowed @ Self::Allowed { .. }, _) | (_, allowed @ Self::Allowed { .. }) => allowed,
+            (Self::NotIsolated, verdict) | (verdict, Self::NotIsolated) => verdict,
+            (Self::Dropped { mut isolated_by }, Self::Dropped { isolated_by: mut others }) => {
+                others.retain(|policy| !isolated_by.contains(policy));
+                isolated_by.extend(others);
+                Self::Dropped { isolated_by }
+            }
+        }
+    }
 }
 
 /// Decides whether `policies` allow a packet.

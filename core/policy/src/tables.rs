@@ -156,9 +156,14 @@ impl<K: Ord + Clone> Tables<K> {
 
     /// Adds a subject or changes its identity.
     pub fn set_subject(&mut self, subject: K, identity: &Identity) -> Vec<Update<K>> {
+        self.set_shared_subject(subject, &[identity])
+    }
+
+    /// Adds or changes a subject that stands for several endpoints. Every policy that selects one of them applies.
+    pub fn set_shared_subject(&mut self, subject: K, identities: &[&Identity]) -> Vec<Update<K>> {
         let mut updates = Vec::new();
         for direction in Direction::BOTH {
-            let profile = self.compiled.profile(identity, direction);
+            let profile = self.compiled.profile(identities, direction);
             if self.subjects.get(&(subject.clone(), direction)) != profile.as_ref() {
                 self.unbind(&subject, direction, &mut updates);
                 if let Some(profile) = profile {

@@ -236,7 +236,7 @@ fn internet_excludes_reserved_and_local_addresses() {
         let address = address.parse().unwrap();
         let packet =
             Packet { subject: &subject, direction: Direction::Egress, address, peer: None, protocol: 6, port: 1 };
-        let (blocks, _) = compiled.expand(&compiled.profile(&subject, Direction::Egress).unwrap());
+        let (blocks, _) = compiled.expand(&compiled.profile(&[&subject], Direction::Egress).unwrap());
         let is_allowed = evaluate(compiled.policies(), compiled.subnets(), &packet).is_allowed();
         assert_eq!(blocks.iter().any(|block| block.addresses.contains(&address)), is_allowed, "{address}");
         is_allowed

@@ -216,22 +216,28 @@ impl DockerFirewalls {
     }
 
     /// Makes the isolated containers' ports subjects of the policies, and returns those ports.
+    ///
+    /// A port that several overlays share gets the union of their policies, under the ID of its first endpoint.
     fn assign_policies(&mut self, cx: &Context) -> BTreeSet<u32> {
-        let mut isolated = BTreeSet::new();
+        let mut isolated: BTreeMap<u32, (&EndpointId, Vec<&Identity>)> = BTreeMap::new();
         for (id, container) in &self.containers {
-            // A port has one profile, so a shared port follows the policies of one of its endpoints.
-            if container.is_isolated
-                && let Some(index) = container.port
-                && !isolated.contains(&index)
-                && self.guarded.contains_key(&index)
-            {
-                isolated.insert(index);
-                self.ruleset.set_subject(cx, id, &container.identity, PortId::Docker(index));
-            } else {
+            let port = container.port.filter(|index| container.is_isolated && self.guarded.contains_key(index));
+            let Some(index) = port else {
+                self.ruleset.remove(id);
+                continue;
+            };
+
+            let (first, identities) = isolated.entry(index).or_insert((id, Vec::new()));
+            identities.push(&container.identity);
+            if *first != id {
                 self.ruleset.remove(id);
             }
         }
-        isolated
+
+        for (index, (id, identities)) in &isolated {
+            self.ruleset.set_subject(cx, id, identities, PortId::Docker(*index));
+        }
+        isolated.into_keys().collect()
     }
 
     /// Removes the filters of the ports that are no longer guarded, including those of an earlier process.

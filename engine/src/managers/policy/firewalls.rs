@@ -132,12 +132,12 @@ impl Firewalls {
         if let Some(port) = egress
             && self.compiled().covers(&identity.network)
         {
-            self.egress.set_subject(cx, &id, &identity, port);
+            self.egress.set_subject(cx, &id, &[&identity], port);
         }
 
         let Some(Overlay { ruleset, is_covered: true }) = self.overlays.get_mut(&network) else { return };
         if let Some(port) = port {
-            ruleset.set_subject(cx, &id, &identity, port);
+            ruleset.set_subject(cx, &id, &[&identity], port);
         }
         ruleset.set_peer(cx, &id, &identity, &addresses);
     }

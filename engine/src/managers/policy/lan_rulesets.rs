@@ -169,7 +169,7 @@ impl SandboxFirewalls {
         if !ruleset.is_needed() {
             add_peers(cx, &network, ruleset);
         }
-        ruleset.set_subject(cx, id, &identity, PortId::Endpoint(id.clone()));
+        ruleset.set_subject(cx, id, &[&identity], PortId::Endpoint(id.clone()));
         ruleset.commit(cx)?;
 
         if !has_guard {

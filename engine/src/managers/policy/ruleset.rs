@@ -72,9 +72,9 @@ impl Ruleset {
         self.rules.get_or_insert_with(|| cx.filters.new_rules())
     }
 
-    /// Adds or changes an endpoint whose packets pass `port`.
-    pub(super) fn set_subject(&mut self, cx: &Context, id: &EndpointId, identity: &Identity, port: PortId) {
-        let updates = self.tables.set_subject(id.clone(), identity);
+    /// Adds or changes an endpoint whose packets pass `port`. `identities` includes those that share the port.
+    pub(super) fn set_subject(&mut self, cx: &Context, id: &EndpointId, identities: &[&Identity], port: PortId) {
+        let updates = self.tables.set_shared_subject(id.clone(), identities);
         if updates.is_empty() && self.ports.get(id) == Some(&port) && self.owners.get(&port) == Some(id) {
             return;
         }

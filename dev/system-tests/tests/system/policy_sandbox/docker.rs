@@ -151,6 +151,23 @@ fn docker_egress_interface_is_covered_from_outside() {
     });
 }
 
+/// Checks the egress of a container that is on the overlays `app` and `second`.
+fn assert_shared_port_has_both_policies(bed: &Testbed<'_>, container: &Container) {
+    for (network, port) in [("app", 7002), ("second", 7003)] {
+        let spec = format!("{{networks: [{network}], policyTypes: [Egress], egress: [{{ports: [{{port: {port}}}]}}]}}");
+        apply(
+            bed,
+            &format!("apiVersion: trunkline/v1\nkind: NetworkPolicy\nmetadata: {{name: {network}}}\nspec: {spec}"),
+        );
+        // An overlay without a policy must not report the other one's as a fault.
+        bed.trunkline("check").unwrap();
+    }
+
+    until!(reaches(container, INTERNET[0], 7002) && reaches(container, INTERNET[0], 7003));
+    assert!(!reaches(container, INTERNET[0], DENIED));
+    bed.trunkline("policy rm app second").unwrap();
+}
+
 #[test]
 fn dual_stack_overlay_has_ipv6_egress_that_obeys_policies() {
     Testbed::run(Runtime::Docker, |bed| {
@@ -167,6 +184,7 @@ fn dual_stack_overlay_has_ipv6_egress_that_obeys_policies() {
         assert_connected();
         bed.runtime.connect("db", "second").unwrap();
         assert_connected();
+        assert_shared_port_has_both_policies(bed, &db);
         bed.runtime.disconnect("db", "app").unwrap();
         assert_connected();
 

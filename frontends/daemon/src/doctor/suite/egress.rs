@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use engine::Outcome;
 use explain::Family;
+use explain::observation::Route;
 use model::FindingCode;
 use policy::Direction;
 
@@ -37,7 +38,7 @@ fn probe(container: &Container<'_>, family: Family) -> Outcome {
     let uplink = container.uplink_kind(family);
     let mut planned = container.endpoint.egress.iter().flat_map(|egress| &egress.addresses);
     let lacks_route = uplink.is_none() && planned.any(|address| Family::of(address.addr()) == family);
-    if uplink != Some("veth") && !lacks_route {
+    if (uplink != Some("veth") && !lacks_route) || uses_other_overlay(container, router) {
         // The container's default route is on another network.
         return Outcome::NotApplicable;
     }
@@ -50,4 +51,13 @@ fn probe(container: &Container<'_>, family: Family) -> Outcome {
 
     let sender = container.sender();
     container.ping(sender, router, "the host's router", Probe::Ping, &|| sender.reaches(router))
+}
+
+/// Returns whether the container reaches `to` through the egress interface of another overlay, under its policies.
+fn uses_other_overlay(container: &Container<'_>, to: IpAddr) -> bool {
+    let Some(Route::Via { source: Some(source), .. }) = container.sender().route(to) else { return false };
+    let own = container.endpoint;
+    let all = container.round.networks().iter().flat_map(|network| &network.endpoints);
+    let others = all.filter(|other| other.host == own.host && other.id != own.id);
+    others.flat_map(|other| &other.egress).flat_map(|egress| &egress.addresses).any(|it| it.addr() == source)
 }
