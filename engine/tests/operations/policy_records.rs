@@ -61,6 +61,21 @@ fn rejected_and_dry_requests_change_nothing() {
 }
 
 #[test]
+fn only_egress_rules_without_a_guard_get_a_warning() {
+    for guard in ["false", "true"] {
+        let cluster = Cluster::new(1);
+        let host = &cluster.hosts[0];
+        let lan = spec("macvlan", "lan", &["10.9.0.0/24"], &[("parent", "eth0"), ("guard", guard)]);
+        host.engine().create_network(&lan).unwrap();
+        host.attach("lan", "web").unwrap();
+
+        assert!(apply(host, &document("a", "policyTypes: [Ingress]")).unwrap().warnings.is_empty());
+        let warnings = apply(host, &document("a", "policyTypes: [Egress]")).unwrap().warnings;
+        assert_eq!(warnings.concat().contains("without a guard"), guard == "false");
+    }
+}
+
+#[test]
 fn concurrent_changes_on_several_hosts_are_all_kept() {
     let cluster = Cluster::new(3);
     std::thread::scope(|scope| {

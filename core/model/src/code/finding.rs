@@ -220,9 +220,13 @@ finding_codes! {
             "A network policy names a missing network, or has a selector that matches no running container.",
             "Compare it with the names and labels in `trunkline endpoint ls --format json`.",
             severity: Warning;
+        PolicyUnguarded = "policy_unguarded",
+            "A policy limits the egress of a macvlan or ipvlan container that has no guard, and so can bypass it.",
+            "If you do not trust the container, move it to an overlay or to a macvlan network with `-o guard=true`.",
+            severity: Warning;
         InterfaceUnprotected = "interface_unprotected",
-            "A container that a network policy isolates has another interface, which Trunkline does not manage.",
-            "Disconnect the container from that interface's network.";
+            "A container that a policy isolates on all networks has an interface that Trunkline does not manage.",
+            "Disconnect the container from that interface's network, or limit the policy with `spec.networks`.";
         MulticastOverload = "multicast_overload",
             "An overlay has too many multicast groups or membership reports, so every host gets all of its multicast.",
             "Find the container that joins so many groups, for example with `trunkline capture` and the filter `igmp`.";

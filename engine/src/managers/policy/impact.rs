@@ -21,6 +21,8 @@ pub(super) struct Member {
     pub(super) identity: Identity,
     /// Whether the network is in ipvlan L3S mode, in which no policy can be enforced.
     is_l3s: bool,
+    /// Whether the filter is on the container's own interface, where a packet socket can skip it.
+    is_unguarded: bool,
 }
 
 /// Describes the local endpoints and those of `others` that are on other hosts.
@@ -42,6 +44,7 @@ pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
             subject,
             identity: identity::identity(network, endpoint),
             is_l3s,
+            is_unguarded: !network.settings.driver.is_overlay() && !network.settings.guards(&endpoint.container),
         });
     }
 
@@ -118,6 +121,7 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
     let name = &policy.name;
     let mut warnings: Vec<String> =
         missing_networks(cx, policy).iter().map(|problem| format!("policy {name} {problem}")).collect();
+    warnings.extend(unguarded(policy, members).map(|problem| format!("policy {name} {problem}")));
 
     let selected: Vec<&Member> = members.iter().filter(|member| policy.may_select(&member.identity)).collect();
     if selected.is_empty() && members.iter().any(|member| policy.covers(&member.identity.network)) {
@@ -151,6 +155,18 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
         }
     }
     warnings
+}
+
+/// Describes the containers that can send past the egress rules of `policy`, with `PACKET_QDISC_BYPASS`.
+///
+/// Ingress rules need no warning, because they protect a container instead of confining it.
+pub(super) fn unguarded(policy: &Policy, members: &[Member]) -> Option<String> {
+    policy.rules(Direction::Egress)?;
+    let list = list(members.iter().filter(|member| member.is_unguarded && policy.may_select(&member.identity)))?;
+    Some(format!(
+        "limits the egress of containers without a guard, which can bypass it if they have NET_RAW, a Docker default: \
+         {list}; hint: move untrusted containers to an overlay, or to a macvlan network with -o guard=true"
+    ))
 }
 
 /// Describes each network that `policy` names but that does not exist.

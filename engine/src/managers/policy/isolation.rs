@@ -84,7 +84,7 @@ impl PolicyManager {
         found
     }
 
-    /// Reports the selectors that match nothing on any host, and the local containers that a peer only might match.
+    /// Reports unguarded containers, selectors that match nothing, and local containers that a peer only might match.
     pub(crate) fn warnings(&self, cx: &Context) -> Vec<Finding> {
         let compiled = self.source.compiled(cx);
         let mut found = Vec::new();
@@ -96,6 +96,10 @@ impl PolicyManager {
         for policy in compiled.policies() {
             let covered: Vec<&Member> =
                 members.iter().filter(|member| policy.covers(&member.identity.network)).collect();
+            if let Some(problem) = impact::unguarded(policy, &members) {
+                found.push(Finding::new(FindingCode::PolicyUnguarded, Subject::Policy, &policy.name, problem));
+            }
+
             let missing = impact::missing_networks(cx, policy);
             for problem in &missing {
                 found.push(Finding::new(FindingCode::PolicySelectorUnmatched, Subject::Policy, &policy.name, problem));

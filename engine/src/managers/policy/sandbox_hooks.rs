@@ -159,7 +159,7 @@ impl PolicyManager {
             for name in self.record_unprotected(cx, endpoint, &links) {
                 let message = format!(
                     "network policies do not cover interface {name}, which Trunkline does not manage; hint: disconnect \
-                     the container from that interface's network"
+                     the container from that interface's network, or limit its policies with spec.networks"
                 );
                 findings.push(findings::endpoint_finding(FindingCode::InterfaceUnprotected, endpoint, message));
             }
@@ -178,8 +178,22 @@ impl PolicyManager {
         }
     }
 
+    /// Returns whether a policy for all networks selects the endpoint. Others promise nothing about other interfaces.
+    fn is_isolated_everywhere(&self, cx: &Context, endpoint: &Endpoint) -> bool {
+        let compiled = self.source.compiled(cx);
+        let registry = cx.registry.lock();
+        let Some(network) = registry.networks.get(&endpoint.network) else { return false };
+        let identity = identity::identity(network, endpoint);
+        compiled.policies().iter().any(|policy| policy.networks.is_none() && policy.may_select(&identity))
+    }
+
     /// Returns the names of the sandbox's interfaces that no policy can cover, and keeps them for the endpoint's view.
     pub(super) fn record_unprotected(&self, cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> Vec<String> {
+        if !self.is_isolated_everywhere(cx, endpoint) {
+            self.unprotected.lock().remove(&endpoint.id);
+            return Vec::new();
+        }
+
         let registry = cx.registry.lock();
         let siblings = registry.endpoints.inside(&endpoint.attachment.namespace);
         let has_egress = siblings

@@ -81,6 +81,8 @@ fn raw_and_packet_sockets_cannot_bypass_egress_rules() {
             until!(reaches(&db, ROUTER, ALLOWED));
             assert_eq!(leaks(bed), 0, "{name}");
         }
+        assert!(bed.trunkline("check").unwrap().contains("policy_unguarded"));
+
         // Even where a rule allows everything, the source address must be the container's.
         apply(bed, &format!("{}  egress: [{{}}]\n", EGRESS_TO_WEB.split("  egress:").next().unwrap()));
         send_raw(&db, (OTHER, 4004), (ROUTER, DENIED));

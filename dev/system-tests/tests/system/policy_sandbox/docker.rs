@@ -126,6 +126,9 @@ fn docker_egress_interface_is_covered_from_outside() {
         bed.runtime.connect("db", "bridge").unwrap();
         until!(findings(bed).contains("interface_unprotected"));
         assert_eq!(view(bed, "name=db")["policy"]["unprotected"], json!([egress(&db).0]));
+        apply(bed, &format!("{POLICY}  networks: [app]\n"));
+        assert!(!findings(bed).contains("interface_unprotected"));
+        apply(bed, POLICY);
         let late = start(bed, "late", "app", "");
         until!(reaches(&other, INTERNET[0], ALLOWED) && reaches(&late, INTERNET[0], ALLOWED));
         bed.runtime.disconnect("db", "bridge").unwrap();
