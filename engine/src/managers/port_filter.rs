@@ -266,8 +266,9 @@ mod tests {
         host.engine.stop();
         let cx = &host.engine.cx;
 
-        let isolation = Some(plan::port_filter::Isolation { ruleset: 77, ingress: 78, egress: 79 });
-        let ports = [PortId::Endpoint, PortId::Egress].map(|port| (port(endpoint.id.clone()), isolation));
+        let isolation = plan::port_filter::Isolation { ruleset: 77, ingress: 78, egress: 79 };
+        let subject = || Some(crate::port_filter::Subject { isolation, sandbox: None });
+        let ports = [PortId::Endpoint, PortId::Egress].map(|port| (port(endpoint.id.clone()), subject()));
         assert!(cx.filters.enforce(Default::default(), ports.into(), Vec::new()).is_err());
 
         // The program drops the traffic of a port that has policies but no tables.

@@ -70,6 +70,13 @@ impl Interface {
     }
 }
 
+/// The isolated container behind a port.
+pub(crate) struct Subject {
+    pub(crate) isolation: Isolation,
+    /// The namespace that has the container's connections, if it is known yet.
+    pub(crate) sandbox: Option<Netns>,
+}
+
 /// The interfaces for whose filters the engine knows enough.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Readiness {
@@ -184,7 +191,7 @@ impl PortFilters {
     pub(crate) fn enforce(
         &self,
         changes: Changes,
-        ports: Vec<(PortId, Option<Isolation>)>,
+        ports: Vec<(PortId, Option<Subject>)>,
         replaced: Vec<Key>,
     ) -> Result<(), Error> {
         let mut state = self.0.lock();
@@ -193,8 +200,8 @@ impl PortFilters {
         }
 
         let mut result = Ok(());
-        for (id, isolation) in ports {
-            result = result.and(state.set_isolation(&id, isolation));
+        for (id, subject) in ports {
+            result = result.and(state.set_isolation(&id, subject));
         }
 
         for key in &changes.deletions {

@@ -1,12 +1,13 @@
 //! Keeps each port's entries, flow tables and tc filters in line with its interface and its policies.
 
-use kernel::{Error, Netns};
+use kernel::{Error, Netns, PortFilter};
+use model::PortProtocol;
 use plan::port_filter::maps::{self, Entry};
 use plan::port_filter::{Attachment, Isolation, MAX_PORT, Role, delta, scope};
 use plan::shaping::{Change, Hook};
 
 use crate::port_filter::state::State;
-use crate::port_filter::{Interface, PortId, Readiness, Segment};
+use crate::port_filter::{Interface, PortId, Readiness, Segment, Subject};
 
 /// ENODEV and ENOSPC.
 const NO_DEVICE: i32 = 19;
@@ -18,6 +19,8 @@ pub(super) struct Port {
     number: u16,
     pub(super) interface: Option<Interface>,
     pub(super) isolation: Option<Isolation>,
+    /// See [`Subject::sandbox`].
+    sandbox: Option<Netns>,
     has_flow_tables: bool,
     /// Whether the interface has been open without flow tables, so that it may have connections that they lack.
     was_open: bool,
@@ -39,7 +42,15 @@ impl State {
         let number = free.ok_or(Error::Rejected { op: "add a port to the BPF filter".into(), errno, extack: None })?;
         self.last_port_number = number;
         self.port_numbers.insert(number);
-        Ok(Port { number, interface: None, isolation: None, has_flow_tables: false, was_open: false, is_stale: true })
+        Ok(Port {
+            number,
+            interface: None,
+            isolation: None,
+            sandbox: None,
+            has_flow_tables: false,
+            was_open: false,
+            is_stale: true,
+        })
     }
 
     /// Saves a port, or removes it if nothing is left of it.
@@ -111,7 +122,7 @@ impl State {
         if let Some(new) = &interface {
             self.join_segment(new, port.number);
             // A container's own interface may be up before the filter can be attached to it.
-            port.was_open |= port.isolation.is_none() || new.role == Role::SANDBOX;
+            port.was_open |= port.isolation.is_none() || (new.role == Role::SANDBOX && !port.has_flow_tables);
         }
         port.interface = interface;
         port.is_stale = true;
@@ -139,7 +150,8 @@ impl State {
     }
 
     /// Changes the policies of a port. The caller must flush the entries.
-    pub(super) fn set_isolation(&mut self, id: &PortId, isolation: Option<Isolation>) -> Result<(), Error> {
+    pub(super) fn set_isolation(&mut self, id: &PortId, subject: Option<Subject>) -> Result<(), Error> {
+        let isolation = subject.as_ref().map(|subject| subject.isolation);
         if isolation.is_none() && !self.ports.contains_key(id) {
             return Ok(());
         }
@@ -148,6 +160,7 @@ impl State {
         port.is_stale |= port.isolation.is_some() != isolation.is_some();
         port.was_open |= isolation.is_none();
         port.isolation = isolation;
+        port.sandbox = subject.and_then(|subject| subject.sandbox);
         let is_stale = port.is_stale;
         self.describe(&port);
         self.save(id, port);
@@ -218,9 +231,7 @@ impl State {
         // The port gets its filters even if this fails, because it would otherwise stay open.
         let mut tracked = Ok(());
         if is_isolated && !port.has_flow_tables {
-            port.was_open |= predecessor.is_some();
-            tracked = program.track(port.number, predecessor, port.was_open);
-            port.has_flow_tables = tracked.is_ok();
+            tracked = self.start_tracking(&*program, &mut port, predecessor);
             self.save(id, port.clone());
         }
         self.flush()?;
@@ -243,6 +254,11 @@ impl State {
             self.kernel.shape(&netns, &changes)?;
         }
 
+        if is_isolated && port.has_flow_tables && port.was_open {
+            // The container could open further connections until now. From here on, its word no longer counts.
+            tracked = self.add_older_flows(&*program, &port);
+            port.was_open = tracked.is_err();
+        }
         if !is_isolated && port.has_flow_tables {
             program.untrack(port.number)?;
             port.has_flow_tables = false;
@@ -250,5 +266,33 @@ impl State {
         port.is_stale = tracked.is_err();
         self.save(id, port);
         tracked
+    }
+
+    /// Gives a port the flow tables of its predecessor, or new ones with the connections that it already has.
+    fn start_tracking(
+        &self,
+        program: &dyn PortFilter,
+        port: &mut Port,
+        predecessor: Option<Attachment>,
+    ) -> Result<(), Error> {
+        let is_inherited = program.track(port.number, predecessor)?;
+        port.has_flow_tables = true;
+        port.was_open = !is_inherited && (port.was_open || predecessor.is_some());
+        if port.was_open { self.add_older_flows(program, port) } else { Ok(()) }
+    }
+
+    /// Tells the program who opened the container's connections. It would otherwise take the next sender as the client.
+    fn add_older_flows(&self, program: &dyn PortFilter, port: &Port) -> Result<(), Error> {
+        let Some(sandbox) = &port.sandbox else { return Ok(()) };
+        let mut connections = match self.kernel.connections(sandbox) {
+            Err(error) if error.is_namespace_gone() => return Ok(()),
+            connections => connections?,
+        };
+
+        // A container can fake an inbound datagram on its loopback interface, and no rule would limit the replies.
+        if port.isolation.is_some_and(|isolation| isolation.ingress == 0) {
+            connections.retain(|connection| connection.protocol == PortProtocol::Tcp || !connection.is_inbound);
+        }
+        program.add_flows(port.number, &connections)
     }
 }

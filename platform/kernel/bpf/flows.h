@@ -115,14 +115,6 @@ INLINE bool belongs_to(const struct flow *flow, const struct peer *peer) {
     return !flow->peer || flow->peer == peer->endpoint;
 }
 
-// Returns whether a packet that has no flow is probably a server's, on a connection that is older than the tables.
-// While there may be any, the daemon's entry with the key 0 has not expired.
-INLINE bool looks_like_old_reply(const struct tracker *tracker, const struct packet *packet) {
-    bool is_to_ephemeral_port = swap16(packet->source_port) < 32768 && swap16(packet->destination_port) >= 32768;
-    return packet->protocol == IPPROTO_TCP && !(packet->type & TCP_SYN) && is_to_ephemeral_port &&
-           find_in(tracker->connections, &(struct flow_key){}, tracker->now);
-}
-
 // Returns the state of a flow after `packet`.
 INLINE u16 next_state(u16 state, const struct packet *packet, bool is_reply) {
     if (packet->protocol != IPPROTO_TCP) {

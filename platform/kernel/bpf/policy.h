@@ -132,8 +132,6 @@ INLINE bool check_flow(const struct port *port, const struct tracker *tracker, c
     if (is_known) {
         flow.opened = stored->opened;
         flow.state = stored->state;
-    } else if (!stored && looks_like_old_reply(tracker, packet)) {
-        flow.opened = !direction;
     }
 
     bool is_allowed = has_rule(port, &peer, packet, direction, flow.opened);

@@ -230,6 +230,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.load_port_filter()
     }
 
+    fn connections(&self, netns: &Netns) -> Result<Vec<crate::Connection>, Error> {
+        self.alive()?;
+        self.inner.connections(netns)
+    }
+
     fn has_wireguard_go(&self) -> bool {
         self.inner.has_wireguard_go()
     }

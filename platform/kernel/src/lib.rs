@@ -40,9 +40,10 @@ pub use limits::explain_limit;
 pub use multicast::{Multicast, Snooped};
 pub use namespace::Namespace;
 pub use netns::{Netns, SandboxPath};
-pub use port_filter::PortFilter;
+pub use port_filter::{Connection, PortFilter};
 pub use ports::PortReservation;
 pub use release::too_old;
+pub use rtnl::connections::parse_proc_socket;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use rtnl::fuzzing;

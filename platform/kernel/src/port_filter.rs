@@ -1,9 +1,25 @@
 //! The interface to a loaded [port filter](plan::port_filter).
 
+use std::net::SocketAddr;
+
+use model::PortProtocol;
 use plan::port_filter::maps::Key;
 use plan::port_filter::{Attachment, Reason};
 
 use crate::Error;
+
+/// An open connection of a container, with the addresses and ports that its packets have on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Connection {
+    /// The transport protocol.
+    pub protocol: PortProtocol,
+    /// The container's end.
+    pub own: SocketAddr,
+    /// The other end.
+    pub peer: SocketAddr,
+    /// Whether the peer opened the connection.
+    pub is_inbound: bool,
+}
 
 /// A program and its maps, which start empty. They last as long as this handle, or any tc filter that runs the program.
 pub trait PortFilter: Send + Sync {
@@ -18,9 +34,11 @@ pub trait PortFilter: Send + Sync {
 
     /// Gives a port the tables in which the program tracks its flows. Waits for an RCU grace period per table.
     ///
-    /// The port shares the tables of its `predecessor`, if that has any of the same layout. Otherwise, if it
-    /// `has_connections`, the program guesses their direction for ten minutes.
-    fn track(&self, port: u16, predecessor: Option<Attachment>, has_connections: bool) -> Result<(), Error>;
+    /// The port shares the tables of its `predecessor`, if that has any of the same layout. Returns whether it does.
+    fn track(&self, port: u16, predecessor: Option<Attachment>) -> Result<bool, Error>;
+
+    /// Tells the program who opened the `connections` that are older than a port's flow tables. They still need a rule.
+    fn add_flows(&self, port: u16, connections: &[Connection]) -> Result<(), Error>;
 
     /// Deletes a port's flow tables, if it has any.
     fn untrack(&self, port: u16) -> Result<(), Error>;

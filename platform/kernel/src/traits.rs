@@ -267,6 +267,9 @@ pub trait Kernel: Send + Sync {
     /// After a failure, calls repeat the error for a minute before they try again.
     fn load_port_filter(&self) -> Result<Box<dyn PortFilter>, Error>;
 
+    /// Lists the open connections of a sandbox, including those that it forwards if it tracks them.
+    fn connections(&self, netns: &Netns) -> Result<Vec<crate::Connection>, Error>;
+
     /// Returns whether wireguard-go is installed.
     fn has_wireguard_go(&self) -> bool;
 

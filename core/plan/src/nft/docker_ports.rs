@@ -19,7 +19,6 @@ pub fn table(elements: BTreeSet<Element>, has_port_filter: bool) -> Table {
     let rules = Text::new(include_str!("docker_ports.nft"))
         .when("if_filtered", has_port_filter)
         .with("checked", crate::port_filter::CHECKED)
-        .with("drop_false_replies", super::egress::DROP_FALSE_REPLIES)
         .with("mark", MARK);
     let empty = Table::new(Text::new(NAME), FindingCode::PolicyNotEnforced, rules);
     Table { is_needed: !elements.is_empty(), elements, ..empty }

@@ -23,11 +23,6 @@ const UNPRIVILEGED: RangeInclusive<u16> = 1024..=u16::MAX;
 /// The number of source ports below which masquerading also considers the ports that services usually listen on.
 const MIN_SOURCE_PORTS: usize = 1024;
 
-/// Drops what the port filter may mistake for a reply on a connection that is older than its container's first policy
-/// (`looks_like_old_reply` in flows.h). Unlike that filter, the host has tracked such a connection from its start.
-pub(super) const DROP_FALSE_REPLIES: &str =
-    "ct state new,invalid tcp flags & (syn | ack) != syn tcp sport < 32768 tcp dport >= 32768 drop";
-
 /// Builds the table. If the bridge's ports have the [port filter](crate::port_filter), it drops what has skipped that.
 pub fn table(egress: &EgressRules, host: &HostForwarding, has_port_filter: bool) -> Table {
     let (subnets4, subnets6) = text::by_family(egress.prefixes.iter().copied());
@@ -38,7 +33,6 @@ pub fn table(egress: &EgressRules, host: &HostForwarding, has_port_filter: bool)
         .with("bridge", GATEWAY_BRIDGE)
         .with("port_prefix", GATEWAY_PORT_PREFIX)
         .with("clamp", super::mss_clamp::CLAMP)
-        .with("drop_false_replies", DROP_FALSE_REPLIES)
         .with("checked", crate::port_filter::CHECKED)
         .when("if_filtered", has_port_filter)
         .with("subnets4", subnets4)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kernel::Netns;
 use model::EndpointId;
 use plan::LinkTag;
 use plan::port_filter::maps::{Changes, Key};
@@ -12,7 +13,9 @@ use policy::{Compiled, Direction, Identity, Tables};
 
 use crate::Error;
 use crate::context::Context;
-use crate::port_filter::PortId;
+use crate::endpoints::{persist, sandbox};
+use crate::interfaces::namespaces;
+use crate::port_filter::{PortId, Subject};
 
 /// The rules for ports that have the same peers. The kernel changes only in [`Self::commit`].
 pub(super) struct Ruleset {
@@ -128,18 +131,20 @@ impl Ruleset {
             return Ok(());
         }
 
-        let ports = self.stale.iter().map(|port| (port.clone(), self.isolation(port))).collect();
+        let ports = self.stale.iter().map(|port| (port.clone(), self.subject(cx, port))).collect();
         let replaced = std::mem::take(&mut self.replaced);
         cx.filters.enforce(changes, ports, replaced).map_err(Error::kernel("enforce", "the network policies"))?;
         self.stale.clear();
         Ok(())
     }
 
-    fn isolation(&self, port: &PortId) -> Option<Isolation> {
+    fn subject(&self, cx: &Context, port: &PortId) -> Option<Subject> {
         let id = self.owners.get(port)?;
         let profile = |direction| self.tables.profile_of(id, direction).map_or(0, |profile| profile.0);
         let ruleset = self.rules.as_ref()?.id();
-        Some(Isolation { ruleset, ingress: profile(Direction::Ingress), egress: profile(Direction::Egress) })
+        let isolation = Isolation { ruleset, ingress: profile(Direction::Ingress), egress: profile(Direction::Egress) };
+
+        Some(Subject { isolation, sandbox: sandbox_of(cx, id) })
     }
 
     fn release_port(&mut self, id: &EndpointId) {
@@ -150,4 +155,16 @@ impl Ruleset {
             self.stale.insert(port);
         }
     }
+}
+
+/// Returns the namespace of an endpoint's container, if it has one.
+fn sandbox_of(cx: &Context, id: &EndpointId) -> Option<Netns> {
+    let netns = namespaces::netns_of(&cx.registry.lock().endpoints.get(id)?.attachment);
+    if netns != Netns::Host {
+        return Some(netns);
+    }
+
+    // When a running container joins an overlay, its egress port is isolated before Docker moves the new interface.
+    let (_, _, handoff) = persist::find_handoff(cx, id)?;
+    sandbox::candidate_sandboxes(cx, &handoff).pop().map(Netns::Sandbox)
 }

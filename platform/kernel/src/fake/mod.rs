@@ -382,6 +382,11 @@ impl Kernel for FakeKernel {
         self.state().load_port_filter()
     }
 
+    fn connections(&self, netns: &Netns) -> Result<Vec<crate::Connection>, Error> {
+        self.state().netns(netns)?;
+        Ok(Vec::new())
+    }
+
     fn has_wireguard_go(&self) -> bool {
         !self.state().missing.contains("wireguard-go")
     }

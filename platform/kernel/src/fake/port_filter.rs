@@ -8,7 +8,7 @@ use plan::port_filter::maps::Key;
 use plan::port_filter::{Attachment, Reason};
 
 use super::State;
-use crate::{Error, PortFilter};
+use crate::{Connection, Error, PortFilter};
 
 pub(super) type Maps = Arc<Mutex<BTreeMap<Key, Vec<u8>>>>;
 
@@ -53,8 +53,12 @@ impl PortFilter for FakeFilter {
         Ok(())
     }
 
-    fn track(&self, _port: u16, _predecessor: Option<Attachment>, _has_connections: bool) -> Result<(), Error> {
-        if self.can_track { Ok(()) } else { Err(Error::refused("create flow tables", libc::ENOMEM)) }
+    fn track(&self, _port: u16, _predecessor: Option<Attachment>) -> Result<bool, Error> {
+        if self.can_track { Ok(false) } else { Err(Error::refused("create flow tables", libc::ENOMEM)) }
+    }
+
+    fn add_flows(&self, _port: u16, _connections: &[Connection]) -> Result<(), Error> {
+        Ok(())
     }
 
     fn untrack(&self, _port: u16) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Deletes connection tracking entries over netlink (linux/netfilter/nfnetlink_conntrack.h).
+//! Lists and deletes connection tracking entries over netlink (linux/netfilter/nfnetlink_conntrack.h).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,6 +17,7 @@ const DELETE: u16 = 1 << 8 | 2;
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
+const CTA_PROTOINFO: u16 = 4;
 const CTA_ID: u16 = 12;
 const CTA_ZONE: u16 = 18;
 
@@ -30,7 +31,44 @@ const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
 
+const CTA_PROTOINFO_TCP: u16 = 1;
+const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL: u16 = 4;
+
 const IPS_ASSURED: u32 = 1 << 2;
+const IP_CT_TCP_FLAG_BE_LIBERAL: u8 = 0x08;
+/// TCP_CONNTRACK_ESTABLISHED, and the two states in which only one side has closed.
+const OPEN_TCP_STATES: [u8; 3] = [3, 4, 5];
+
+/// Lists the open connections in the calling thread's namespace that were tracked from their first packet.
+pub(super) fn list_open() -> Result<Vec<Flow>, NetlinkError> {
+    let socket = nfnetlink::open()?;
+    let dump = Message { kind: GET, flags: NLM_F_DUMP, family: 0, resource: 0, attributes: Attributes::default() };
+
+    let mut flows = Vec::new();
+    let listed = nfnetlink::request(&socket, &dump, |_, entry| {
+        if let Some(flow) = read(entry)
+            && flow.assured
+            && (flow.protocol != Some(PortProtocol::Tcp) || is_open_since_handshake(entry) == Some(true))
+        {
+            flows.push(flow);
+        }
+    });
+    match listed {
+        // EINVAL means that the kernel has no connection tracking.
+        Err(error) if error.errno != libc::EINVAL => Err(error),
+        _ => Ok(flows),
+    }
+}
+
+/// The direction of a TCP connection that was picked up later is arbitrary. The kernel marks it as liberal (`tcp_new`
+/// in net/netfilter/nf_conntrack_proto_tcp.c).
+fn is_open_since_handshake(entry: &[u8]) -> Option<bool> {
+    let tcp = netlink::find(netlink::find(entry, CTA_PROTOINFO)?, CTA_PROTOINFO_TCP)?;
+    let [state] = netlink::fixed(tcp, CTA_PROTOINFO_TCP_STATE)?;
+    let [flags, _mask] = netlink::fixed(tcp, CTA_PROTOINFO_TCP_FLAGS_ORIGINAL)?;
+    Some(OPEN_TCP_STATES.contains(&state) && flags & IP_CT_TCP_FLAG_BE_LIBERAL == 0)
+}
 
 /// Deletes the entries in the calling thread's namespace for which `is_stale` returns `true`.
 pub(super) fn delete(is_stale: impl Fn(&Flow) -> bool) -> Result<(), NetlinkError> {

@@ -10,6 +10,7 @@ mod apply;
 mod bridge_fdb;
 mod bridge_vlans;
 mod conceal;
+pub(crate) mod connections;
 mod conntrack;
 mod counters;
 mod delete;
@@ -308,6 +309,10 @@ impl Kernel for Rtnl {
 
     fn load_port_filter(&self) -> Result<Box<dyn crate::PortFilter>, Error> {
         Ok(Box::new(port_filter::Program::load()?))
+    }
+
+    fn connections(&self, netns: &Netns) -> Result<Vec<crate::Connection>, Error> {
+        self.within(netns, connections::list)
     }
 
     fn has_wireguard_go(&self) -> bool {

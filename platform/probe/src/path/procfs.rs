@@ -113,7 +113,7 @@ pub(crate) fn listeners(protocol: Protocol) -> Vec<SocketAddr> {
     all
 }
 
-/// Returns a socket's local address if it has no remote one. Addresses are native-endian 32-bit words in hexadecimal.
+/// Returns a socket's local address if it has no remote one.
 fn parse_listener(line: &str) -> Option<SocketAddr> {
     let mut fields = line.split_whitespace().skip(1);
     let local = fields.next()?;
@@ -121,17 +121,7 @@ fn parse_listener(line: &str) -> Option<SocketAddr> {
     if !remote.ends_with(":0000") {
         return None;
     }
-
-    let (address, port) = local.split_once(':')?;
-    let port = u16::from_str_radix(port, 16).ok()?;
-    let mut bytes = Vec::new();
-    for start in (0..address.len()).step_by(8) {
-        let digits = address.get(start..start + 8)?;
-        let word = u32::from_str_radix(digits, 16).ok()?;
-        bytes.extend(word.to_ne_bytes());
-    }
-    let address = kernel::sys::netlink::address(&bytes)?;
-    Some(SocketAddr::new(address, port))
+    kernel::parse_proc_socket(local)
 }
 
 /// Lists the indexes of the interfaces that have joined a multicast group.

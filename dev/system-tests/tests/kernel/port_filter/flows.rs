@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use kernel::PortFilter;
+use kernel::{Connection, PortFilter};
+use model::PortProtocol;
 use plan::LinkTag;
 use plan::port_filter::{Attachment, Reason};
 
@@ -64,22 +65,28 @@ fn idle_connection_outlasts_floods_and_its_program() {
     // Neither can another container's connections evict it, because each port has its own tables.
     let mut successor = server();
     assert!(!successor.sends(&idle.reply()));
-    successor.program.track(PORT, Some(Attachment { program: filter.program.id(), port: PORT }), false).unwrap();
+    successor.program.track(PORT, Some(Attachment { program: filter.program.id(), port: PORT })).unwrap();
     drop(filter);
     successor.apply(SERVES_80);
     assert!(successor.sends(&idle.reply()));
 }
 
 #[test]
-fn direction_of_an_older_connection_is_guessed() {
+fn older_connection_has_the_direction_that_the_daemon_gives_it() {
     let filter = server();
     // This predecessor has no tables that fit, like a program with another layout.
     let predecessor = Attachment { program: filter.program.id(), port: PORT + 1 };
-    filter.program.track(PORT, Some(predecessor), true).unwrap();
+    assert!(!filter.program.track(PORT, Some(predecessor)).unwrap());
 
     for request in requests(TCP, 40000) {
-        assert!(!filter.sends(&request.reply().with(SYN)));
-        assert!(filter.sends(&request.reply()));
+        assert!(!filter.sends(&request.reply()));
+        for is_inbound in [false, true] {
+            let older =
+                Connection { protocol: PortProtocol::Tcp, own: request.destination, peer: request.source, is_inbound };
+            filter.program.add_flows(PORT, &[older]).unwrap();
+            assert!(!filter.sends(&request.reply().with(SYN)));
+            assert_eq!(filter.sends(&request.reply()), is_inbound);
+        }
     }
 }
 

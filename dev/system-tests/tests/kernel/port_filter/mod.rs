@@ -27,7 +27,7 @@ struct Filter {
 impl Filter {
     fn load() -> Self {
         let program = PortFilterProgram::load().unwrap();
-        program.track(PORT, None, false).unwrap();
+        program.track(PORT, None).unwrap();
         Self { program, isolation: None }
     }
 

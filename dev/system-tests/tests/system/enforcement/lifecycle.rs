@@ -128,7 +128,8 @@ fn changes_and_restarts_leave_no_gap() {
         };
         lab.apply("db", &allow_web(&ports(1)));
         inbox.expect(&web, "10.9.0.10");
-        // The server's port is too high for a guess, so only the first daemon's flow tables let it speak first.
+        // The server's port is high and its listener closed, so only the first daemon's
+        // flow tables let it speak first.
         let idle = Connection::open(&web, &db, "10.9.0.10", 50000);
         let mut ping = Ping::start(&web, "10.9.0.10", 600).unwrap();
         assert!(ping.wait_for(3));

@@ -5,6 +5,7 @@ mod bypass;
 mod docker;
 mod first_packet;
 mod labels;
+mod older_connections;
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;

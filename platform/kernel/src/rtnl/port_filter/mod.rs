@@ -27,7 +27,7 @@ use syscall::Map;
 
 use super::socket::Socket;
 use super::{shaping, tc};
-use crate::{Error, PortFilter, user_namespace};
+use crate::{Connection, Error, PortFilter, user_namespace};
 
 /// The output of `cargo xtask bpf`.
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../../bpf/ports.o");
@@ -101,16 +101,21 @@ impl PortFilter for Program {
         self.with_map(key.map.name(), |map| map.delete(&key.bytes))
     }
 
-    fn track(&self, port: u16, predecessor: Option<Attachment>, has_connections: bool) -> Result<(), Error> {
+    fn track(&self, port: u16, predecessor: Option<Attachment>) -> Result<bool, Error> {
         self.with_map(flow_tables::NAME, |tables| {
             if let Some(predecessor) = predecessor {
                 match flow_tables::inherit(tables, port, predecessor) {
-                    Ok(()) => return Ok(()),
+                    Ok(()) => return Ok(true),
                     Err(error) => tracing::debug!(%error, "cannot take over the flows of a port"),
                 }
             }
-            flow_tables::create(tables, port, has_connections)
+            flow_tables::create(tables, port)?;
+            Ok(false)
         })
+    }
+
+    fn add_flows(&self, port: u16, connections: &[Connection]) -> Result<(), Error> {
+        self.with_map(flow_tables::NAME, |tables| flow_tables::add(tables, port, connections))
     }
 
     fn untrack(&self, port: u16) -> Result<(), Error> {
