@@ -153,6 +153,10 @@ INLINE bool parse_ipv6(struct __sk_buff *skb, u32 offset, struct packet *packet)
         bool is_fragment = packet->protocol == IPPROTO_FRAGMENT;
         packet->protocol = extension.next_header;
         packet->transport += is_fragment ? sizeof extension : (extension.length + 1) * 8;
+        // A first fragment could end before this header, and name a false protocol in its padding (RFC 7113).
+        if (packet->transport > packet->end) {
+            return false;
+        }
         if (is_fragment) {
             if (packet->fragment != WHOLE) {
                 return false;

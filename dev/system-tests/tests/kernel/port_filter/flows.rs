@@ -130,6 +130,19 @@ fn first_fragment_decides_for_the_others() {
 }
 
 #[test]
+fn padding_cannot_name_the_protocol() {
+    let mut filter = Filter::load();
+    filter.apply("ingress: [{ports: [{protocol: ESP}]}]");
+    let options = |next_header| vec![next_header, 0, 1, 4, 0, 0, 0, 0];
+    let [_, request] = requests(60, 0);
+    let fragment = |payload| Packet { payload: Some(payload), fragment: Some((1, 0)), ..request.clone() };
+
+    assert!(filter.receives(&fragment([options(60), options(50)].concat())));
+    let padded = [fragment(options(60)).frame(), options(50)].concat();
+    assert!(!filter.passes_as(plan::port_filter::Role::SANDBOX, &padded));
+}
+
+#[test]
 fn icmp_error_passes_only_about_a_flow_and_to_its_sender() {
     let filter = server();
     for (request, router) in requests(UDP, 40000).into_iter().zip(["192.0.2.1", "2001:db8::1"]) {
