@@ -24,6 +24,11 @@ INLINE bool is_group_mac(const struct mac *mac) {
     return mac->parts[0] & swap16(0x0100);
 }
 
+// Returns whether `mac` can be that of 224.0.0.251 or ff02::fb.
+INLINE bool is_mdns_mac(const struct mac *mac) {
+    return is_group_mac(mac) && mac->parts[2] == swap16(0x00fb);
+}
+
 // Returns whether `mac` starts with 01:80:c2:00:00. A bridge delivers such frames to the port itself (IEEE 802.1D).
 INLINE bool is_reserved_mac(const struct mac *mac) {
     return !((mac->parts[0] ^ swap16(0x0180)) | (mac->parts[1] ^ swap16(0xc200)) | (mac->parts[2] & swap16(0xff00)));

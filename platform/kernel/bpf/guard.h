@@ -6,6 +6,7 @@
 
 enum : u8 { IGMP1_REPORT = 18, IGMP2_REPORT = 22, IGMP2_LEAVE = 23, IGMP3_REPORT = 34 };
 enum : u16 { DHCP_SERVER = 67, DHCP_CLIENT = 68, RIP = 520, RIPNG = 521, DHCP6_CLIENT = 546, DHCP6_SERVER = 547 };
+enum : u16 { DNS_RESPONSE = 0x8000 };
 
 // A macvlan interface receives the broadcasts of all VLANs on a trunk, so no tag passes in either direction.
 INLINE bool is_plain_frame(struct __sk_buff *skb, u16 type) {
@@ -42,7 +43,38 @@ INLINE bool is_host_icmpv6(struct __sk_buff *skb, const struct port *port, const
     }
 }
 
-// Omits routing protocols, DHCP and the messages of routers.
+// Omits responses, and probes, whose authority records contest a name (RFC 6762 section 8.2). The DNS server answers
+// for the container's own names, from outside the guard.
+INLINE bool is_mdns_question(struct __sk_buff *skb, const struct packet *packet) {
+    // Another segment, or an overlapping fragment, could have another header.
+    if (skb->gso_size || packet->fragment != WHOLE) {
+        return false;
+    }
+
+    struct {
+        u16 id, flags, questions, answers, authorities, additionals;
+    } header;
+    u32 start = packet->transport + UDP_LENGTH;
+    if (start + sizeof header > packet->end || !pull(skb, start + sizeof header) || !LOAD(skb, start, header)) {
+        return false;
+    }
+    return !(header.flags & swap16(DNS_RESPONSE)) && !header.authorities;
+}
+
+// Returns whether a frame for the mDNS group is a one-shot query (RFC 6762 section 5.1). Its sender may accept a
+// response from any port, which a guard could not recognize. Such clients use no IP options or extension headers.
+INLINE bool is_one_shot_query(struct __sk_buff *skb, u16 type) {
+    bool is_ipv4 = type == swap16(ETH_P_IP);
+    u8 protocol;
+    u16 ports[2];
+    if (type == swap16(ETH_P_ARP) || !LOAD(skb, ETHERNET_LENGTH + (is_ipv4 ? 9 : 6), protocol) ||
+        !LOAD(skb, ETHERNET_LENGTH + (is_ipv4 ? IPV4_LENGTH : IPV6_LENGTH), ports)) {
+        return false;
+    }
+    return protocol == IPPROTO_UDP && ports[0] != swap16(MDNS) && ports[1] == swap16(MDNS);
+}
+
+// Omits routing protocols, DHCP, mDNS responses and the messages of routers.
 INLINE bool is_host_traffic(struct __sk_buff *skb, const struct port *port, const struct packet *packet) {
     bool is_ipv4 = packet->source.version == IPV4;
     u16 service = swap16(packet->destination_port);
@@ -55,6 +87,9 @@ INLINE bool is_host_traffic(struct __sk_buff *skb, const struct port *port, cons
     case IPPROTO_SCTP:
         return true;
     case IPPROTO_UDP:
+        if (is_mdns(packet) && !is_mdns_question(skb, packet)) {
+            return false;
+        }
         if (is_ipv4) {
             return service != DHCP_SERVER && service != DHCP_CLIENT && service != RIP;
         }

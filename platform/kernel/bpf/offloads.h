@@ -83,9 +83,10 @@ INLINE bool offloads_are_safe(struct __sk_buff *skb, const struct packet *packet
         return headers.transport == transport && suits_transport(skb, packet, checksum.offset, gso_type);
     }
 
-    // A tunnel leaves the checksum of its payload open. The sender could write anything there anyway.
+    // A tunnel leaves the checksum of its payload open. The sender could write anything there anyway, except in
+    // mDNS, whose header a guard reads.
     u32 payload = transport + UDP_LENGTH;
-    if (checksum.start < payload || !suits_tunnel(skb, packet, gso_type)) {
+    if (checksum.start < payload || is_mdns(packet) || !suits_tunnel(skb, packet, gso_type)) {
         return false;
     }
     // IP in IP has no transport header of its own, and neither has a frame from a virtual machine's tunnel.

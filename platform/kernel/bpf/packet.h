@@ -18,6 +18,7 @@ enum {
 };
 
 enum { MAX_EXTENSION_HEADERS = 4 };
+enum : u16 { MDNS = 5353 };
 enum : u8 { TCP_FIN = 0x01, TCP_SYN = 0x02, TCP_RST = 0x04, TCP_ACK = 0x10 };
 enum : u8 {
     ICMP_ECHO_REPLY = 0,
@@ -187,6 +188,11 @@ INLINE bool is_echo_reply(const struct packet *packet) {
 
 INLINE bool has_ports(const struct packet *packet) {
     return packet->protocol == IPPROTO_TCP || packet->protocol == IPPROTO_UDP || packet->protocol == IPPROTO_SCTP;
+}
+
+INLINE bool is_mdns(const struct packet *packet) {
+    bool has_port = packet->source_port == swap16(MDNS) || packet->destination_port == swap16(MDNS);
+    return packet->protocol == IPPROTO_UDP && has_port;
 }
 
 // Reads the first eight bytes of the transport header, which are all that an ICMP error must quote.

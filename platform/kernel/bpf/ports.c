@@ -59,6 +59,9 @@ INLINE int from_lan(struct __sk_buff *skb, const struct port *port, const struct
     if (!target || !is_for_container || is_reserved_mac(destination) || !is_plain_frame(skb, ethernet->type)) {
         return TC_ACT_SHOT;
     }
+    if (is_mdns_mac(destination) && is_one_shot_query(skb, ethernet->type)) {
+        return TC_ACT_SHOT;
+    }
     return bpf_redirect(*target, 0);
 }
 

@@ -1,9 +1,10 @@
 //! Attacks by a container that has a packet socket, as `NET_RAW` allows.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::Command;
 
 use model::MacAddr;
+use model::mdns::{self, GROUP_IPV4};
 use testkit::until;
 
 use super::{ATTEMPT, address, assert_only_last_arrives, create_network, listen, start, under_every_runtime};
@@ -69,7 +70,7 @@ impl<'a> Path<'a> {
 }
 
 /// Asserts that `evil` can neither send to `socket` as `victim` nor get the replies to it.
-fn assert_cannot_pose(evil: &Container, victim: &Container, destination: IpAddr, socket: &std::net::UdpSocket) {
+fn assert_cannot_pose(evil: &Container, victim: &Container, destination: IpAddr, socket: &UdpSocket) {
     let attacker = Path::new(evil, destination);
     attacker.pose_as(&Path::new(victim, destination));
     assert_only_last_arrives(socket, || attacker.send_last());
@@ -120,6 +121,42 @@ fn assert_cannot_escape_policy(bed: &Testbed<'_>, evil: &Container, web: &Contai
     bed.trunkline("policy rm evil").unwrap();
 }
 
+/// Asserts that `evil` can ask `neighbor` for names, but can neither claim one nor see its one-shot queries.
+fn assert_cannot_answer_mdns(evil: &Container, neighbor: &Container) {
+    const QUERY: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    const PROBE: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0];
+    const RESPONSE: [u8; 12] = [0, 0, 0x84, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+
+    let [responder, other] = [mdns::PORT, 0].map(|port| mdns_socket(evil, port));
+    let [resolver, one_shot] = [mdns::PORT, 0].map(|port| mdns_socket(neighbor, port));
+    let unicast = address(neighbor);
+    until!(evil.reaches(unicast, ATTEMPT));
+
+    let mut received = [0; 12];
+    for (from, to, address) in
+        [(&responder, &resolver, GROUP_IPV4.into()), (&responder, &one_shot, unicast), (&other, &resolver, unicast)]
+    {
+        for message in [RESPONSE, PROBE, QUERY] {
+            from.send_to(&message, (address, to.local_addr().unwrap().port())).unwrap();
+        }
+        to.recv(&mut received).unwrap();
+        assert_eq!(received, QUERY, "from {from:?} to {to:?}");
+    }
+
+    for client in [&one_shot, &resolver] {
+        client.send_to(&QUERY, (GROUP_IPV4, mdns::PORT)).unwrap();
+    }
+    assert_eq!(responder.recv_from(&mut received).unwrap().1.port(), mdns::PORT);
+}
+
+fn mdns_socket(container: &Container, port: u16) -> UdpSocket {
+    let socket = container.netns.enter(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))).unwrap().unwrap();
+    socket.join_multicast_v4(&GROUP_IPV4, &Ipv4Addr::UNSPECIFIED).unwrap();
+    socket.set_multicast_loop_v4(false).unwrap();
+    socket.set_read_timeout(Some(10 * ATTEMPT)).unwrap();
+    socket
+}
+
 #[test]
 fn containers_stay_confined() {
     under_every_runtime(|bed| {
@@ -138,5 +175,6 @@ fn containers_stay_confined() {
         create_network(bed, "lan", "macvlan", flags);
         let [guest, printer] = ["guest", "printer"].map(|name| start(bed, name, "lan"));
         assert_cannot_pose(&guest, &printer, internet, &bed.router.enter(listen).unwrap());
+        assert_cannot_answer_mdns(&guest, &printer);
     });
 }
