@@ -27,11 +27,7 @@ pub(crate) fn preview(node: &Node, application: &Application, from: IpAddr) -> R
     let state = node.load_roster()?;
     let host = decide(&state, &invitation, application, system::now())?;
 
-    let mut networks = Vec::new();
-    for prefix in engine::transfer::CHECKED {
-        let (entries, _) = node.store.list(prefix)?;
-        networks.extend(entries);
-    }
+    let networks = engine::transfer::checked_records(&*node.store)?;
 
     // A host behind NAT stays a client, and may share its address with strangers.
     let needs_etcd = !host.client_only && state.directory.members.len() < VOTERS && from == application.address;

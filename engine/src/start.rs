@@ -12,6 +12,7 @@ use crate::cluster::epoch::epoch_guard;
 use crate::cluster::epoch::remembered::EpochState;
 use crate::cluster::gossip::GossipSlot;
 use crate::cluster::hosts::{clone_detection, probing, registration};
+use crate::cluster::merge::switch;
 use crate::cluster::outage::lookups;
 use crate::cluster::outage::reachability::Reachability;
 use crate::cluster::queries::QuerySlot;
@@ -163,6 +164,7 @@ pub(crate) fn wire(
 /// Loads the registry and brings the kernel in line with it.
 fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterRecords>) -> Result<(), Error> {
     host_ip::refresh_host_addresses(cx)?;
+    switch::rename_records(&*cx.raw_local)?;
     if cluster.is_none() {
         restored::adopt_running_endpoints(cx)?;
     }

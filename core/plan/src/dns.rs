@@ -22,6 +22,10 @@ pub const PORT: u16 = 53;
 /// The name of the DNS server's interface in its namespace.
 pub const LINK: &str = "names0";
 
+/// The parameters of the 32-bit FNV-1a hash.
+const FNV_OFFSET_BASIS: u32 = 0x811c_9dc5;
+const FNV_PRIME: u32 = 0x0100_0193;
+
 /// Returns the DNS server addresses for a network's endpoints. The list is empty if DNS is disabled.
 pub fn servers(network: &Network) -> Vec<IpAddr> {
     match on_lan(network) {
@@ -52,13 +56,16 @@ pub fn on_lan(network: &Network) -> Option<IpAddr> {
 ///
 /// `podman network disconnect` deletes every line with the network's server from resolv.conf, so the networks of one
 /// Podman container must not share an address. The IPv4 range avoids cloud metadata services such as 169.254.169.254.
+///
+/// It derives from the name, because the ID changes under running containers if the network merges with a cluster's.
 pub fn network_address(network: &Network) -> Option<IpAddr> {
     let server = on_lan(network)?;
-    let tag = tag(network).0;
-    let [.., high, low] = tag.to_be_bytes();
+    let name = network.name.as_str().bytes();
+    let hash = name.fold(FNV_OFFSET_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV_PRIME));
+    let [.., high, low] = hash.to_be_bytes();
     Some(match server {
         IpAddr::V4(_) => Ipv4Addr::new(169, 254, 54 + high % 64, low).into(),
-        IpAddr::V6(_) => Ipv6Addr::from(LAN_IPV6.to_bits() | (u128::from(tag) << 8)).into(),
+        IpAddr::V6(_) => Ipv6Addr::from(LAN_IPV6.to_bits() | (u128::from(hash) << 8)).into(),
     })
 }
 

@@ -180,8 +180,8 @@ fn has_host_access_addresses(cx: &Context, network: &NetworkId, addresses: &[IpA
     Ok(addresses.iter().all(|address| assigned.contains(address)))
 }
 
-/// Removes the host-access interface of a network that stayed with the cluster.
-fn remove_host_access_link(cx: &Context, network: &Network) -> Result<(), Error> {
+/// Removes the host-access interface of a network that stayed with the cluster, or was merged into another.
+pub(super) fn remove_host_access_link(cx: &Context, network: &Network) -> Result<(), Error> {
     let tag = plan::host_access_tag(&network.id);
     let name = plan::host_access_name(&network.id);
     let observed = cx.kernel.observe(&Netns::Host, Some(&[tag])).map_err(Error::kernel("inspect", &name))?;

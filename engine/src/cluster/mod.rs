@@ -8,13 +8,14 @@
 //! learns about remote endpoints from [`queries`] and, with an external store, from [`gossip`]. If the store comes back
 //! with older contents, the hosts notice that and rewrite their records ([`epoch`]).
 //!
-//! [`migration`] and [`transfer`] move a host's records when it joins or leaves. [`delegation`] reviews what the
-//! clients of a managed cluster write. Certificates and etcd's own membership belong to the `trunkline-cluster` crate.
+//! [`migration`], [`transfer`] and [`merge`] move a host's records when it joins or leaves. [`delegation`] reviews what
+//! the clients of a managed cluster write. Certificates and etcd's membership belong to the `trunkline-cluster` crate.
 
 pub(crate) mod delegation;
 pub(crate) mod epoch;
 pub(crate) mod gossip;
 pub(crate) mod hosts;
+pub(crate) mod merge;
 pub(crate) mod migration;
 pub(crate) mod outage;
 pub(crate) mod queries;

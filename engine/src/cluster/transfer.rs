@@ -5,25 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::Record;
-use model::{Endpoint, ErrorCode, HostId, Name, Network, NetworkId, Runtime};
+use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
 use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
 
 use crate::addresses::claim_record::Claim;
 use crate::addresses::{claim_record, hint_record};
 use crate::cluster::epoch::epoch_keys;
+use crate::cluster::merge::{self, Merge, switch};
 use crate::cluster::outage::local_copies;
 use crate::cluster::outage::local_copies::COMPLETE;
 use crate::context::this_host;
 use crate::docker::binding;
-use crate::docker::runtime_networks::{Binding, BindingState};
-use crate::endpoints::podman;
+use crate::docker::runtime_networks::Binding;
 use crate::managers::policy::record;
+use crate::networks::local_parent;
 use crate::records::export;
 use crate::schema::{SNAPSHOT, access, host_addresses};
 use crate::{Error, schema};
-
-/// The key prefixes of the records that [`check`] needs.
-pub const CHECKED: [&str; 2] = [schema::NETWORKS, schema::POLICY];
 
 /// The records that apply to a whole host or cluster.
 const SETTINGS: [&str; 2] = [schema::ENCRYPTION_DEFAULT, schema::POLICY];
@@ -39,13 +37,31 @@ pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
     this_host::load_or_create_host_id(local)
 }
 
+/// Returns the records of a cluster that [`check`] needs.
+///
+/// # Errors
+/// Fails if the store cannot be read.
+pub fn checked_records(shared: &dyn Store) -> Result<Vec<Entry>, store::Error> {
+    let (mut records, _) = shared.list(schema::NETWORKS)?;
+    let mut prefixes = BTreeSet::from([schema::POLICY.to_owned()]);
+    for (network, _) in networks(&records).values().filter(|(network, _)| merge::can_merge(network)) {
+        prefixes.extend(schema::claim_prefixes(network));
+        prefixes.insert(format!("endpoint-name/{}/", network.id));
+    }
+
+    for prefix in prefixes {
+        records.extend(shared.list(&prefix)?.0);
+    }
+    Ok(records)
+}
+
 /// Checks that the records of a standalone host can be added to a cluster that has the records `shared`.
 ///
 /// # Errors
 /// Fails with a list of the conflicting names, VNIs, subnets, IP addresses or policies.
 pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
-    let ours = outgoing(local)?;
-    check_records(local, &ours, shared)?;
+    let (ours, _) = outgoing(local, shared)?;
+    check_records(&ours, shared)?;
     record::check_policies_survive_join(&ours, shared)
 }
 
@@ -55,9 +71,10 @@ pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
 /// Fails like [`check`] before it writes anything, or if a store fails.
 pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     epoch_keys::check_store_format(shared).map_err(Error::store("join", "the cluster"))?;
-    let ours = outgoing(local)?;
+    switch::rename_records(local)?;
     let theirs = list(shared)?;
-    check_records(local, &ours, &theirs)?;
+    let (ours, merges) = outgoing(local, &theirs)?;
+    check_records(&ours, &theirs)?;
 
     // The first host's settings become those of the cluster.
     let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
@@ -65,6 +82,7 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
         record::check_policies_survive_join(&ours, &theirs)?;
     }
 
+    let revisions = add_learned_subnets(shared, &merges, &theirs)?;
     let mut present: BTreeSet<String> = theirs.iter().map(|entry| entry.key.clone()).collect();
     let mut space = theirs.iter().find(|entry| entry.key == schema::ADDRESS_SPACE).map(|entry| entry.revision);
     // Other hosts are running, so each object is written in the same transaction as its name and claims.
@@ -75,7 +93,9 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     }
     for (endpoint, entry) in endpoints(&ours) {
         let Some((network, _)) = networks.get(&endpoint.network) else { continue };
-        let txn = schema::put_endpoint(network, &local_copies::stored_endpoint(&endpoint), None);
+        // Another host may remove a learned subnet for as long as it has no claim.
+        let revision = revisions.get(&network.id).copied();
+        let txn = schema::put_endpoint(network, &local_copies::stored_endpoint(&endpoint), revision);
         let txn = schema::reuse_claims(txn, &endpoint.host, |key| theirs.iter().find(|entry| entry.key == key));
         create(shared, &mut present, &entry.key, txn)?;
     }
@@ -91,10 +111,35 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     }
 
     forget_taken_addresses(local, &ours, &theirs)?;
+    for merge in &merges {
+        switch::begin(local, merge)?;
+    }
+    switch::rename_records(local)?;
 
     // A tombstone from an earlier membership would make this host detach the endpoints that it just brought.
     let txn = Txn::new().delete(schema::removed_key(&host_id(local)?));
     access::commit_to(shared, "clear", "the removal of this host", txn)
+}
+
+/// Writes the cluster's networks that gain a subnet, and returns the revisions of all merged networks.
+fn add_learned_subnets(
+    shared: &dyn Store,
+    merges: &[Merge],
+    theirs: &[Entry],
+) -> Result<BTreeMap<NetworkId, u64>, Error> {
+    let stored = networks(theirs);
+    let mut revisions = BTreeMap::new();
+    for Merge { merged, .. } in merges {
+        let Some((network, entry)) = stored.get(&merged.id) else { continue };
+        let mut revision = entry.revision;
+        if network != merged {
+            let record = schema::network::updated_network_json(&entry.value, merged);
+            let txn = Txn::new().unchanged(&entry.key, revision).put(&entry.key, record);
+            revision = shared.commit(txn).map_err(Error::store("update network", &merged.name))?.revision;
+        }
+        revisions.insert(merged.id.clone(), revision);
+    }
+    Ok(revisions)
 }
 
 /// Deletes the ledger's records of addresses that have another owner in the cluster, because they would count as proof.
@@ -167,7 +212,9 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
         let own: Vec<_> = own.iter().filter(|endpoint| endpoint.network == id).collect();
         let is_creator = !network.is_from_other_client(&host)
             && network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(&host));
-        if own.is_empty() && !is_creator && !keep_all && !bound.contains(&id) {
+        // Podman has no binding, so only this shows that the host has brought or used a network.
+        let has_parent = all.iter().any(|entry| entry.key == local_parent::key(&id));
+        if own.is_empty() && !is_creator && !has_parent && !keep_all && !bound.contains(&id) {
             continue;
         }
 
@@ -208,12 +255,26 @@ fn list(store: &dyn Store) -> Result<Vec<Entry>, Error> {
     Ok(store.list("").map_err(Error::store("list", "the records"))?.0)
 }
 
-/// Returns a standalone host's records as a cluster stores them.
-fn outgoing(local: &dyn Store) -> Result<Vec<Entry>, Error> {
+/// Returns a standalone host's records as the cluster that has `theirs` will store them, and the networks that merge.
+fn outgoing(local: &dyn Store, theirs: &[Entry]) -> Result<(Vec<Entry>, Vec<Merge>), Error> {
     let mut entries = list(local)?;
     entries.retain(|entry| export::is_shared_record(&entry.key));
     export::to_cluster_layout(&mut entries, &host_id(local)?);
-    Ok(entries)
+
+    let own = networks(&entries);
+    let shared = networks(theirs);
+    // Networks that already coexist on this host stay apart, and may share a subnet.
+    let others: Vec<&Network> =
+        shared.values().map(|(other, _)| other).filter(|other| !own.contains_key(&other.id)).collect();
+    let mut merges = Vec::new();
+    for (network, _) in own.values().filter(|(network, _)| !shared.contains_key(&network.id)) {
+        merges.extend(merge::plan(network, &entries, &others)?);
+    }
+
+    for Merge { own, merged } in &merges {
+        entries = entries.iter().map(|entry| switch::renamed(entry, &own.id, &merged.id)).collect();
+    }
+    Ok((entries, merges))
 }
 
 fn networks(entries: &[Entry]) -> BTreeMap<NetworkId, (Network, &Entry)> {
@@ -234,7 +295,7 @@ fn puts(txn: Txn) -> impl Iterator<Item = (String, Vec<u8>)> {
     })
 }
 
-fn check_records(store: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
+fn check_records(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
     let local = networks(ours);
     let shared = networks(theirs);
     let mut conflicts = Vec::new();
@@ -244,7 +305,9 @@ fn check_records(store: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<
         conflicts.extend(others.filter_map(|(other, _)| conflict(network, other)));
     }
 
+    let mut hint = "remove them on this host or in the cluster, then try again";
     if conflicts.is_empty() {
+        hint = "stop the containers that have them on this host, then try again";
         let values: BTreeMap<&str, &[u8]> = theirs.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
         let taken = ours
             .iter()
@@ -258,51 +321,9 @@ fn check_records(store: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<
 
     conflicts.truncate(MAX_LISTED);
     let list = conflicts.join(", ");
-    let twin = local.values().map(|(network, _)| network).find(|network| {
-        !shared.contains_key(&network.id) && shared.values().any(|(other, _)| can_replace(other, network))
-    });
-    let hint = match twin {
-        Some(network) => replacement_hint(store, network)?,
-        None => "remove them on this host or in the cluster, then try again".to_owned(),
-    };
     Err(Error::Conflict(
         ErrorCode::StoreConflict,
         format!("this host's networks conflict with the cluster's: {list}; hint: {hint}"),
-    ))
-}
-
-/// Returns whether `trunkline setup` can move this host's containers from `network` to the cluster's `other`.
-fn can_replace(other: &Network, network: &Network) -> bool {
-    // A network that Docker created disappears with Docker's, and may belong to a Compose project.
-    let is_from_docker = network.labels.contains_key(&Runtime::Docker.network_label());
-    other.name == network.name
-        && other.settings.driver.kind() == network.settings.driver.kind()
-        && other.settings.dhcp
-        && network.settings.dhcp
-        && !is_from_docker
-}
-
-/// Returns the steps that replace `network` with the cluster's network of the same name. They delete no container.
-fn replacement_hint(local: &dyn Store, network: &Network) -> Result<String, Error> {
-    let name = network.name.as_str();
-    let mut commands = Vec::new();
-    for entry in local.list(binding::PREFIX).map_err(Error::store("list", binding::PREFIX))?.0 {
-        let Ok(bound) = schema::read::<Binding>(&entry.key, &entry.value) else { continue };
-        if bound.network == network.id && bound.runtime == Runtime::Docker && bound.state != BindingState::Removed {
-            let reference = bound.name.as_ref().map_or(bound.id.as_str(), Name::as_str);
-            commands.push(format!("`docker network rm {reference}`"));
-        }
-    }
-
-    // Podman's network stays, because it finds its target by name and can be removed only with its containers.
-    let force = if podman::networks()?.contains_key(name) { " --force" } else { "" };
-    commands.push(format!("`trunkline network rm{force} {name}`"));
-
-    let setup = if name == "lan" { "trunkline setup".to_owned() } else { format!("trunkline setup --name {name}") };
-    Ok(format!(
-        "to use the cluster's {name}, stop this host's containers on it, run {}, and repeat the join; then run \
-         `{setup}`, and start the containers again",
-        commands.join(" and ")
     ))
 }
 

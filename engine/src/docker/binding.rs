@@ -22,7 +22,7 @@ use crate::{Error, ObjectKind, schema};
 
 pub(crate) const PREFIX: &str = "runtime-network/";
 
-fn key(id: &str) -> String {
+pub(crate) fn key(id: &str) -> String {
     format!("{PREFIX}docker/{id}/")
 }
 

@@ -5,7 +5,7 @@
 
 use model::{Network, NetworkId, Parent};
 use serde::{Deserialize, Serialize};
-use store::Txn;
+use store::{Store, Txn};
 
 use crate::addresses::state::address_space;
 use crate::context::Context;
@@ -22,7 +22,7 @@ pub(crate) struct LocalParent {
     parent: Parent,
 }
 
-fn key(network: &NetworkId) -> String {
+pub(crate) fn key(network: &NetworkId) -> String {
     format!("{}{network}/", schema::LOCAL_PARENTS)
 }
 
@@ -40,6 +40,23 @@ pub(super) fn remember(cx: &Context, network: &Network, parent: Parent) -> Resul
     access::commit_to(&*cx.local, "record the parent interface of network", &network.name, txn)?;
     cx.registry.lock().set_local_parent(&network.id, record.parent);
     Ok(())
+}
+
+/// Extends `txn` to make the parent in this host's record of `network` its choice, unless it has made one.
+pub(crate) fn pin(local: &dyn Store, txn: Txn, network: &Network) -> Result<Txn, Error> {
+    let key = key(&network.id);
+    let mut parent = network.requested_parent();
+    if parent.is_auto() || local.get(&key).map_err(Error::store("read", &key))?.is_some() {
+        return Ok(txn);
+    }
+
+    // The option may use an alternative name.
+    if let Some(name) = &network.parent
+        && parent.name() != Some(name)
+    {
+        parent = Parent::Named { name: name.clone(), steps: Vec::new() };
+    }
+    Ok(txn.put(key, schema::json(&LocalParent { network: network.id.clone(), parent })))
 }
 
 pub(super) fn forget(cx: &Context, network: &Network) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use ledger::Keep;
 use model::{Endpoint, EndpointId, FindingCode, Network, Problem, ProvisionedLink, Subject};
 use plan::{LinkPlan, ObservedLink};
 
+use crate::cluster::merge::switch;
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
@@ -43,6 +44,9 @@ pub(crate) fn reconcile_all(cx: &Context, managers: &Managers) {
 pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl FnOnce(&Registry) -> Vec<Network>) {
     // Without the store and without a cached snapshot, the policies are unknown rather than absent.
     let knows_policies = !cx.registry.lock().sync.first_pending();
+    if let Err(error) = switch::remove_old_interfaces(cx) {
+        tracing::error!(%error, "failed to replace the interfaces of a merged network; will retry");
+    }
     orphans::refresh_unknown_links(cx);
     managers.deliver_changes(cx);
     repair_parents(cx);

@@ -27,7 +27,7 @@
 //! | Topic | Keys |
 //! |---|---|
 //! | This host | `host-id/`, `machine/`, `cloned/`, `dns-server/`, `egress/` |
-//! | Networks | `parent/`, `local-parent/`, `bridge-vlan/`, `updating/`, `origin/` |
+//! | Networks | `parent/`, `local-parent/`, `bridge-vlan/`, `updating/`, `origin/`, `merged/` |
 //! | Endpoints | `address/`, `sandbox/`, `evicted/` |
 //! | DHCP | `lease/`, `lease6/`, `lan-settings/` |
 //! | Runtimes | `handoff/`, `runtime-pool/`, `runtime-network/` |
@@ -86,6 +86,8 @@ pub(crate) const PARENTS: &str = "parent/";
 pub(crate) const LOCAL_PARENTS: &str = "local-parent/";
 /// Prefix of the VLAN parents for which Trunkline changed a bridge's VLAN filter, in the local store.
 pub(crate) const BRIDGE_VLANS: &str = "bridge-vlan/";
+/// Prefix of the networks that are switching to the ID of a cluster's network, in the local store.
+pub(crate) const MERGED: &str = "merged/";
 pub(crate) const HANDOFFS: &str = "handoff/";
 /// Prefix of the earlier versions of networks whose update this host has not finished applying, in the local store.
 pub(crate) const PENDING_UPDATES: &str = "updating/";

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use testkit::{DnsServer, Podman, TestDaemon, until};
 
+use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
@@ -203,38 +204,35 @@ fn hosts_of_a_cluster_share_one_network_even_if_they_run_it_together() {
 }
 
 #[test]
-fn hosts_that_both_ran_it_form_a_cluster_by_following_the_hint() {
+fn hosts_that_both_ran_it_form_a_cluster_without_stopping_a_container() {
     let underlay = Underlay::new(2);
     let _server = dhcp_server(&underlay.store, "192.168.56");
     for host in &underlay.hosts {
         host.add_route("0.0.0.0/0", "192.168.56.5").unwrap();
+        set_resolv_conf(host, "nameserver 192.168.56.5");
     }
     let first = TestDaemon::start_with(&underlay.hosts[0], &["--host-name", "h0"]).unwrap();
     let node = DockerHost::start_with(&underlay.hosts[1], &["--host-name", "h1"]);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
     let setup = Setup::new();
     for daemon in [&first, &node.daemon] {
         daemon.ok(["cluster", "update", "--encrypted=false"]).unwrap();
         setup.report(daemon, "");
     }
     node.start_container("--net lan --ip 192.168.56.53 --stop-timeout 0", "dns");
+    node.start_container("--net lan --stop-timeout 0", "web");
+    let leased = address(&node, "web");
+    node.ping("dns", "web");
+    node.docker("stop web");
+    first.ok("run -d --name db --net lan sleep 1000".split(' ')).unwrap();
 
-    let token = first.ok(["cluster", "init", "-q"]).unwrap();
-    let join = format!("cluster join {token}");
-    let refused = node.daemon.cli(join.split_whitespace()).unwrap();
-    assert!(refused.stderr.contains("store_conflict"), "{refused}");
-
-    node.docker("stop dns");
-    node.docker(&advice::arguments(&refused.stderr, "docker network rm"));
-    advice::run(&node.daemon, &refused.stderr, "trunkline network rm");
-    node.ok(&join);
-    assert_eq!(advice::command(&refused.stderr, "trunkline setup"), "trunkline setup");
-    let report = setup.report(&node.daemon, "");
-    assert_eq!(report["created"], false);
-    assert_eq!(report["runtimes"][0]["reconnected"], json!(["dns"]));
-
-    node.docker("start dns");
-    assert_eq!(address(&node, "dns"), "192.168.56.53");
-    node.ping("dns", "192.168.56.5");
+    node.ok(&format!("cluster join {}", first.ok(["cluster", "init", "-q"]).unwrap()));
+    node.ping("dns", "db");
+    node.ping("dns", "192.168.56.12");
+    node.docker("start web");
+    assert_eq!(address(&node, "web"), leased);
+    assert_eq!(node.inspect("lan")["endpoints"].as_array().unwrap().len(), 3);
+    node.check();
 }
 
 #[test]

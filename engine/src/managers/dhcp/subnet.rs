@@ -21,7 +21,7 @@ use crate::{Error, schema};
 /// Maximum attempts to update the network record when other hosts write it concurrently.
 const MAX_ATTEMPTS: usize = 8;
 /// Maximum number of learned subnets per network.
-const MAX_LEARNED_SUBNETS: usize = 8;
+pub(crate) const MAX_LEARNED_SUBNETS: usize = 8;
 /// The prefix length of the largest subnet that a lease can add to an existing network.
 const MIN_ADDED_PREFIX_LENGTH: u8 = 16;
 

@@ -41,7 +41,9 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::REMOVED_HOSTS => validate::removal(key, value).map(drop),
         schema::HOST_ACCESS => host_addresses::addresses(key, value).map(drop),
         schema::GOSSIP_KEY => require(gossip::read_key(value).is_some(), "expected 64 hexadecimal digits"),
-        schema::VNIS | "network-name/" => require(text().parse::<NetworkId>().is_ok(), "expected a network ID"),
+        schema::VNIS | schema::MERGED | "network-name/" => {
+            require(text().parse::<NetworkId>().is_ok(), "expected a network ID")
+        }
         "endpoint-name/" | ownership::MACS => require(text().parse::<EndpointId>().is_ok(), "expected an endpoint ID"),
         schema::CLAIMS => schema::read::<Claim>(key, value).map(drop),
         schema::PARENTS => matches_key(schema::read::<ProvisionedLink>(key, value)?.name.as_str()),

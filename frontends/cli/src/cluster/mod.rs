@@ -25,7 +25,8 @@ pub(crate) enum Command {
     /// Add this host to a cluster
     ///
     /// Existing networks and running containers carry over, unless their names or subnets conflict with the
-    /// cluster's. The second host keeps a copy of the store, and the third makes it survive the loss of any one host.
+    /// cluster's. Equal DHCP networks, such as those from `trunkline setup`, are merged. The second host keeps a copy
+    /// of the store, and the third makes it survive the loss of any one host.
     Join(JoinArgs),
     /// Show the hosts, their roles and the failures that the cluster survives
     Status(status::Args),
