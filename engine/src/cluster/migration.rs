@@ -176,6 +176,13 @@ fn has_link(cx: &Context, endpoint: &Endpoint) -> bool {
 fn has_host_access_addresses(cx: &Context, network: &NetworkId, addresses: &[IpAddr]) -> Result<bool, Error> {
     let observed = cx.kernel.observe(&Netns::Host, Some(&[plan::host_access_tag(network)]));
     let observed = observed.map_err(Error::kernel("inspect", "host interfaces"))?;
+    if observed.is_empty() {
+        // On a LAN without containers, the host keeps its addresses without an interface.
+        let key = schema::network_key(network);
+        let Some(entry) = cx.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(false) };
+        return Ok(validate::network(&key, &entry.value).is_ok_and(|network| !network.settings.driver.is_overlay()));
+    }
+
     let assigned: Vec<IpAddr> = observed.iter().flat_map(|link| &link.addresses).map(|own| own.addr()).collect();
     Ok(addresses.iter().all(|address| assigned.contains(address)))
 }

@@ -161,6 +161,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
         commands.extend(bridge_vlan::missing_command(cx, parent)?);
     }
     if let Some(plan) = host_access::link::plan_new_link(cx, &draft.network, &own)? {
+        commands.push("# while the network has containers:".to_owned());
         commands.extend(creation_commands(&plan, None));
     }
     commands.extend(sample_endpoint(cx, managers, &mut scratch, &draft.network, &own, offered_ip)?);

@@ -114,8 +114,10 @@ mod tests {
     fn late_detach_does_not_recreate_host_access_link_of_removed_network() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("host_access", "true")]);
+        let endpoint = host.attach(&network, "a");
         let links = host.created_links();
         assert_eq!(links.len(), 1, "{links:?}");
+        host.engine.cx.registry.lock().remove_endpoint(&endpoint.id);
         host.engine.cx.registry.lock().networks.enter(&network.id, Phase::Removing);
         remove_links(&host.engine.cx, &host.engine.managers, &network, &[]).unwrap();
         host.engine.managers.host_access.ensure_link(&host.engine.cx, &network).unwrap();

@@ -94,3 +94,29 @@ fn rogue_lease_cannot_divert_the_traffic_of_the_host() {
     join(&fixture, "web").unwrap();
     assert_eq!(routes(&fixture), ["192.0.2.10 from 192.0.2.11"]);
 }
+
+#[test]
+fn interface_exists_only_while_a_container_runs() {
+    let has_link = |fixture: &TestEngine| fixture.host_links().iter().any(|name| name.starts_with("tl-"));
+    for mut fixture in [TestEngine::new(), TestEngine::shared()] {
+        let _server = with_host_access(&fixture);
+        // On this network, the host has an address of its own.
+        let options = [("parent", "eth0"), ("host_access", "true")];
+        fixture.create(&spec("macvlan", "own", &["10.9.0.0/24"], &options)).unwrap();
+        assert!(!has_link(&fixture));
+
+        for network in ["n", "own"] {
+            fixture.sandbox(network);
+            fixture.connect(network, network, Default::default()).unwrap();
+            assert!(has_link(&fixture));
+            let addresses = fixture.engine.network(network).unwrap().host_addresses;
+            fixture.disconnect(network, network).unwrap();
+            assert!(!has_link(&fixture));
+
+            fixture.reopen();
+            assert_eq!(codes(&fixture), []);
+            assert!(!has_link(&fixture));
+            assert_eq!(fixture.engine.network(network).unwrap().host_addresses, addresses);
+        }
+    }
+}

@@ -284,12 +284,10 @@ fn host_access_routes_track_endpoints() {
         observed[0].routes.iter().map(|r| r.destination.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(routes(), ["192.168.1.3/32"]);
-    fixture.disconnect("n", "c1").unwrap();
-    assert_eq!(routes(), [""; 0]);
     // A manually deleted host-access interface is re-created.
     fixture.kernel().remove_host_link(&access_link);
     until("the host-access interface is re-created", || fixture.host_links().contains(&access_link));
-    fixture.engine.remove_network("n").unwrap();
+    fixture.disconnect("n", "c1").unwrap();
     assert_eq!(fixture.host_links(), ["eth0", "eth1", "lo"]);
 }
 

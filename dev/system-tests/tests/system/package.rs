@@ -109,6 +109,7 @@ fn package_installs_upgrades_and_uninstalls() {
     fixture.ok("trunkline rm -f web");
     assert_eq!(fixture.ok(&format!("{docker} trunkline-dns.service")), "active\nactive");
     fixture.ok("trunkline network create -o parent=eth0 -o host_access=true --subnet 10.7.0.0/24 near");
+    fixture.ok("trunkline run -d --net near sleep 1000");
     // Purging lists each leftover interface with a command to remove it.
     let message = fixture.ok("dpkg -P trunkline 2>&1");
     assert!(message.contains("host access to network near"), "{message}");

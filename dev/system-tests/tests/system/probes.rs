@@ -55,9 +55,11 @@ fn host_access_skips_used_address_and_releases_parent() {
     ip(&neighbor, "address add 192.168.1.2/24 dev eth0");
     let fixture = TestHost::start(&host);
     fixture.create(&format!("-o host_access=true {NETWORK}"));
+    let sandbox = fixture.attach("mcv", "");
     let own = ip(&host, "-br -4 address");
     assert!(own.contains("192.168.1.3/"), "{own}");
     assert!(!own.contains("192.168.1.2/"), "{own}");
+    fixture.disconnect("mcv", &sandbox);
     fixture.remove("mcv");
     // Adding `eth0` to a bridge fails if a macvlan interface was left on it.
     ip(&host, "link add br0 type bridge");

@@ -59,6 +59,10 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
     node.docker("network connect project web");
     node.start_container(&format!("--net {} --stop-timeout 0", node.docker("network inspect -f {{.Id}} lan")), "by-id");
     node.docker("stop web dns by-id");
+    // Nothing is left on the NIC that would keep it out of a bridge.
+    lan.host.run("ip", "link add br0 type bridge".split(' ')).unwrap();
+    until!(lan.host.output("ip", "link set eth0 master br0".split(' ')).unwrap().success());
+    lan.host.run("ip", "link del br0".split(' ')).unwrap();
     assert!(node.docker("network prune --force").contains("lan"));
     node.assert_fails("start web", &["not found"]);
     crate::background_checks::await_findings(&node.daemon, &["docker_network_missing"]);

@@ -33,9 +33,11 @@ impl HostAccessManager {
         if !uses_macvlan(network) || cx.registry.lock().is_being_removed(&network.id) {
             return Ok(());
         }
-        if !self.needs_link(cx, network) {
-            self.set_nat(cx, network, &[]);
-            return remove_own_link(cx, network);
+        if !needs_link(cx, network) {
+            self.withdraw_link(cx, network)?;
+        }
+        if !self.takes_part(cx, network) {
+            return Ok(());
         }
 
         // The interface was deleted with its parent, and is recreated when the parent returns.
@@ -65,7 +67,17 @@ impl HostAccessManager {
         Ok(())
     }
 
+    fn withdraw_link(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        remove_own_link(cx, network)?;
+        self.set_nat(cx, network, &[]);
+        Ok(())
+    }
+
     fn apply_plan(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if !needs_link(cx, network) {
+            return self.withdraw_link(cx, network);
+        }
+
         let Some(lan) = self.read_lan(cx, network)? else { return Ok(()) };
         let Some(plan) = plan_link(cx, network, &lan, &self.all_destinations(cx, network, &lan)) else { return Ok(()) };
         converge::converge(cx, network, plan)?;
@@ -102,7 +114,7 @@ impl HostAccessManager {
         self.ensure_link(cx, network)
     }
 
-    /// Sets up access to a network that a standalone host has just recorded. On an overlay, only takes the addresses.
+    /// Takes the addresses that a standalone host needs on a network that it has just recorded.
     pub(crate) fn join_new_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if !host_access::joins_at_creation(cx, network) {
             return Ok(());
@@ -121,24 +133,30 @@ impl HostAccessManager {
         if uses_macvlan(network) { Lan::read(cx, network, self.addresses(network)) } else { Ok(None) }
     }
 
-    /// Returns whether the interface should exist. A cluster's network must not affect a host that does not use it.
-    pub(super) fn needs_link(&self, cx: &Context, network: &Network) -> bool {
-        if cx.records.is_standalone() || self.has_record(&network.id) {
-            return true;
-        }
-        let registry = cx.registry.lock();
-        registry.endpoints.count_on(&network.id) > 0 || registry.orphans.are_on(network.name.as_str())
+    /// Returns whether the host keeps the addresses that it needs on `network`, even while it has no interface there. A
+    /// cluster's network must not affect a host that does not use it.
+    pub(super) fn takes_part(&self, cx: &Context, network: &Network) -> bool {
+        cx.records.is_standalone() || self.has_record(&network.id) || needs_link(cx, network)
     }
 
     /// Returns the desired state of the network's host-access interface, or `None` if it cannot or need not be created.
     pub(super) fn link_plan(&self, cx: &Context, network: &Network) -> Result<Option<LinkPlan>, Error> {
-        let is_expected = self.needs_link(cx, network) && check_permission(cx, network).is_ok();
+        let is_expected = needs_link(cx, network) && check_permission(cx, network).is_ok();
         if !is_expected && !has_link(cx, network)? {
             return Ok(None);
         }
         let Some(lan) = self.read_lan(cx, network)? else { return Ok(None) };
         Ok(plan_link(cx, network, &lan, &self.all_destinations(cx, network, &lan)))
     }
+}
+
+/// Returns whether the interface should exist, which is only while containers on this host use the network.
+///
+/// A parent with a macvlan interface cannot join a bridge or bond (`netdev_rx_handler_register` in net/core/dev.c), and
+/// network managers find that out only after they have removed its addresses.
+pub(super) fn needs_link(cx: &Context, network: &Network) -> bool {
+    let registry = cx.registry.lock();
+    registry.endpoints.count_on(&network.id) > 0 || registry.orphans.are_on(network.name.as_str())
 }
 
 /// Fails if another host has enabled host access that this host has not set up, and must not.

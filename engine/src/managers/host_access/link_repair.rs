@@ -49,11 +49,14 @@ impl HostAccessManager {
         self.ensure_link(cx, network)
     }
 
-    /// Takes or gives up the host's own addresses if its usual ones have changed. Failures are logged.
+    /// Takes or gives up the host's own addresses if its usual ones have changed, and deletes an interface that a crash
+    /// has left. Failures are logged.
     pub(super) fn review_addresses(&self, cx: &Context, network: &Network) {
         let Ok(Some(lan)) = self.read_lan(cx, network) else { return };
-        if self.needs_link(cx, network)
-            && self.wanted_families(network, &lan) != lan_sources::families(&lan.own)
+        let has_wrong_addresses =
+            self.takes_part(cx, network) && self.wanted_families(network, &lan) != lan_sources::families(&lan.own);
+        let has_unused_link = !link::needs_link(cx, network) && link::has_link(cx, network).unwrap_or(false);
+        if (has_wrong_addresses || has_unused_link)
             && let Err(error) = self.ensure_link(cx, network)
         {
             tracing::error!(network = %network.name, %error, "failed to update host access");

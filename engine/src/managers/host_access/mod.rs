@@ -108,7 +108,7 @@ impl HostAccessManager {
     }
 }
 
-/// Returns whether this host sets up its access with the network, instead of with its first endpoint.
+/// Returns whether this host takes its addresses with the network, instead of with its first endpoint.
 pub(crate) fn joins_at_creation(cx: &Context, network: &Network) -> bool {
     network.settings.host_access && cx.records.is_standalone()
 }

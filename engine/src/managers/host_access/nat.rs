@@ -10,7 +10,7 @@ use plan::nft::lan_access::{self, Path};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access::{self, HostAccessManager, Source, addresses, lan_sources};
+use crate::managers::host_access::{self, HostAccessManager, Source, addresses, lan_sources, link};
 use crate::nftables::Owner;
 use crate::registry::Registry;
 
@@ -57,7 +57,8 @@ impl HostAccessManager {
     fn refresh_network_nat(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         let _guard = addresses::lock_host_access(cx, &network.id);
         let mut sources = Vec::new();
-        if self.owns_link(cx, network)?
+        if link::needs_link(cx, network)
+            && self.owns_link(cx, network)?
             && let Some(lan) = self.read_lan(cx, network)?
         {
             sources = lan.sources;

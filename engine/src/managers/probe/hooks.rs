@@ -24,6 +24,11 @@ impl Manager for ProbeManager {
         self.schedule_probes(cx, network);
     }
 
+    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        self.close_idle_listener(cx, network);
+        Ok(())
+    }
+
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let mut findings: Vec<Finding> = self
             .conflicts(cx, network, endpoints)

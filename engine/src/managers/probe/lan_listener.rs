@@ -20,8 +20,9 @@ const MAX_WAIT_TICKS: u32 = 30;
 const RESEND_TICKS: u32 = 8;
 /// How long a released address counts as probed. Replies from its previous endpoint are ignored during this time.
 const RELEASE_GRACE: Duration = Duration::from_secs(1);
-/// How long a listener without endpoints stays open after its last use.
-const LINGER: Duration = Duration::from_secs(30);
+/// How long a listener without endpoints stays open after its last use. A series of jobs keeps its results, but
+/// the parent is free before a user can reconfigure it.
+const LINGER: Duration = Duration::from_secs(3);
 /// Delay after which a new listener repeats its probes. A switch port that just came up drops frames for up to 50 s
 /// (IEEE 802.1D).
 const STP_REPROBE_DELAY: Duration = Duration::from_secs(60);

@@ -43,6 +43,23 @@ impl ProbeManager {
         Some(lan)
     }
 
+    /// Closes the listener at once if the parent has no endpoints, and no pool whose results are worth keeping.
+    pub(super) fn close_idle_listener(&self, cx: &Context, network: &Network) {
+        let Some(parent) = excluded_addresses::probed_lan(network) else { return };
+        let registry = cx.registry.lock();
+        let on_parent =
+            registry.networks.values().filter(|other| excluded_addresses::probed_lan(other) == Some(parent));
+        for other in std::iter::once(network).chain(on_parent) {
+            let has_pool = other.subnets.iter().any(|subnet| other.allocates_from(subnet));
+            if has_pool || registry.endpoints.count_on(&other.id) > 0 {
+                return;
+            }
+        }
+        drop(registry);
+
+        self.listeners.close(|lan| lan.interface.parent == *parent);
+    }
+
     /// Closes the listener on `parent` if no network uses that parent. Returns whether the parent is unused.
     pub(crate) fn close_unused_listener(&self, cx: &Context, parent: &LinkName) -> bool {
         let unused =

@@ -70,14 +70,14 @@ fn host_and_endpoints_connect_over_ipv4_and_ipv6() {
     fixture.daemon.launch().unwrap();
     fixture.check();
 
-    // Each route is removed with its endpoint, and the host-access interface with the network.
+    // Each route is removed with its endpoint, and the host-access interface with the last one.
     fixture.disconnect("n", &two);
     let routes = ip(&host, "route show");
     assert!(routes.contains("192.168.1.20 "), "{routes}");
     assert!(!routes.contains("192.168.1.21 "), "{routes}");
     fixture.disconnect("n", &one);
-    fixture.remove("n");
     assert_eq!(access_link(&fixture), None);
+    fixture.remove("n");
     assert_eq!(host.links().unwrap(), ["lo", "eth0"]);
 }
 
