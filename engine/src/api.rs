@@ -34,6 +34,7 @@ use crate::diagnosis::test_link::TestLink;
 use crate::diagnosis::{Diagnosis, check, metrics, status, test_link};
 use crate::docker::create_network::RuntimeNetwork;
 use crate::docker::handoff::{JoinedLink, RuntimeEndpoint};
+use crate::docker::host_gateway::{self, HostGateway};
 use crate::docker::pool::{Pool, PoolRequest};
 use crate::docker::runtime_names::{BoundContainer, BoundNetwork};
 use crate::docker::{
@@ -81,6 +82,11 @@ impl Engine {
     /// Stops the background threads and ends all subscriptions. Interfaces stay in place.
     pub fn stop(&self) {
         start::stop_engine(&self.cx, &self.managers);
+    }
+
+    /// Records what `host-gateway` stands for in Docker, so that its containers on a LAN can reach that address.
+    pub fn set_host_gateway(&self, gateway: &HostGateway) {
+        host_gateway::set(&self.cx, &self.managers, gateway);
     }
 
     /// Subscribes to the names and addresses of endpoints: first a snapshot, then every change.

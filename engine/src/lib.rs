@@ -56,6 +56,7 @@ pub use diagnosis::test_link::TestLink;
 pub use docker::binding::is_relay_running;
 pub use docker::create_network::RuntimeNetwork;
 pub use docker::handoff::{JoinedLink, RuntimeEndpoint};
+pub use docker::host_gateway::HostGateway;
 pub use docker::pool::{Pool, PoolRequest, PoolSource};
 pub use docker::runtime_names::{BoundContainer, BoundNetwork};
 pub use docker::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};

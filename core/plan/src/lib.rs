@@ -13,6 +13,7 @@ mod error;
 pub mod floating;
 pub mod guard;
 mod host;
+pub mod host_gateway;
 pub mod multicast;
 pub mod nft;
 mod object;

@@ -19,6 +19,7 @@ use std::ops::Range;
 use ipnet::IpNet;
 use model::RouteSettings;
 
+use crate::host_gateway;
 use crate::object::{Op, Route, Sysctl};
 use crate::observed::{ObservedLink, is_link_local};
 
@@ -28,7 +29,7 @@ pub const MAIN_TABLE: u32 = 254;
 const FIRST_TABLE: u32 = 74_000;
 
 /// The priorities are just ahead of the main table's 32766, so that the container's own rules come first.
-const LAN_CLIENT_PRIORITY: u32 = 32_760;
+pub(crate) const LAN_CLIENT_PRIORITY: u32 = 32_760;
 const MAIN_TABLE_PRIORITY: u32 = 32_761;
 const OWN_TABLE_PRIORITY: u32 = 32_762;
 /// The priority of the kernel's rule for the main table.
@@ -110,6 +111,8 @@ pub struct Uplink<'a> {
     pub is_lan: bool,
     /// The default routes that its network offers. They apply if the main table has none through the interface.
     pub offered: Vec<Route>,
+    /// The addresses of Docker's [`host_gateway`] that it leads to.
+    pub host_gateways: Vec<IpAddr>,
 }
 
 impl Uplink<'_> {
@@ -156,11 +159,26 @@ fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
 pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
     let mut ops = Vec::new();
     let mut desired = BTreeSet::new();
+    let has_one_lan = uplinks.iter().filter(|uplink| uplink.is_lan).count() == 1;
     for uplink in uplinks {
         for ipv6 in [false, true] {
             if observed.iter().any(|rule| rule.is_foreign && rule.from.addr().is_ipv6() == ipv6) {
                 continue;
             }
+
+            for &address in uplink.host_gateways.iter().filter(|address| address.is_ipv6() == ipv6) {
+                let own = host_gateway::rules(address, has_one_lan.then_some(uplink.link.info.group));
+                // Only the first interface gets the route.
+                if uplink.addresses(ipv6).next().is_none() || desired.contains(&own[0]) {
+                    continue;
+                }
+                ops.push(Op::PutRoute(uplink.link.info.index, host_gateway::route(address)));
+                desired.extend(own);
+                if uplinks.len() > 1 {
+                    desired.extend(uplink.sources(ipv6).into_iter().map(|it| host_gateway::source_rule(it, address)));
+                }
+            }
+
             let Some(default) = uplink.default_route(ipv6) else { continue };
             let index = uplink.link.info.index;
             let table = FIRST_TABLE.saturating_add(index);

@@ -34,7 +34,7 @@ fn link(index: u32, group: u32, address: &str) -> ObservedLink {
 
 fn uplink<'a>(link: &'a ObservedLink, gateway: Option<&str>) -> Uplink<'a> {
     let route = gateway.map(|gateway| Route::new("0.0.0.0/0".parse().unwrap(), gateway.parse().ok()));
-    Uplink { link, is_lan: link.info.group != 0, offered: Vec::from_iter(route) }
+    Uplink { link, is_lan: link.info.group != 0, offered: Vec::from_iter(route), host_gateways: Vec::new() }
 }
 
 fn added(uplinks: &[Uplink<'_>]) -> Vec<Rule> {

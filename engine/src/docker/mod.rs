@@ -20,6 +20,7 @@ pub(crate) mod dhcp_ipam;
 pub(crate) mod handoff;
 pub(crate) mod handoff_link;
 mod hold;
+pub(crate) mod host_gateway;
 pub(crate) mod naming;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;

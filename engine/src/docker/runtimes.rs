@@ -8,6 +8,7 @@ use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::state::pools::{PendingPool, PendingPools, PoolId};
+use crate::docker::host_gateway::HostGateway;
 
 /// A persisted mapping from a runtime's network ID to a Trunkline network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +69,7 @@ pub(crate) fn generated_name(id: &str) -> String {
 /// Endpoint handoffs, pending address pools and network bindings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RuntimeObjects {
+    pub(crate) host_gateway: HostGateway,
     /// The progress of each endpoint whose interface a runtime moves and configures.
     pub(crate) handoffs: BTreeMap<EndpointId, Handoff>,
     /// When each handoff entered its stage, or was loaded.

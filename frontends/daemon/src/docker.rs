@@ -4,6 +4,7 @@ mod client;
 mod configuration;
 pub(crate) mod describe;
 mod directory;
+mod host_gateway;
 mod lost;
 pub(crate) mod names;
 mod notes;
@@ -93,6 +94,7 @@ pub(crate) fn start_names(
     socket: PathBuf,
     state_dir: &Path,
 ) -> Result<(Arc<DockerNames>, watch::Watcher), Error> {
+    host_gateway::publish(&engine);
     let (names, messages) = DockerNames::new(engine, socket, state_dir);
     let names = Arc::new(names);
     let watcher = watch::Watcher::start(Arc::clone(&names), messages)

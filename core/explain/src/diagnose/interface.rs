@@ -70,6 +70,12 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
     }
 
     let at = leg.round.interfaces_in(site).find(|at| at.has(destination))?;
+    // A host accepts its addresses on every interface, so an idle bridge such as `docker0` is not in the way.
+    let has_ports = leg.round.interfaces_in(site).any(|port| port.master().is_some_and(|master| master.is(at)));
+    let is_neighbor = leg.flow.source.is_some_and(|source| at.link.addresses.iter().any(|own| own.contains(&source)));
+    if at.link.kind == "bridge" && !has_ports && !is_neighbor && !leg.from.endpoints.is_empty() {
+        return None;
+    }
     chain(leg, at)
 }
 

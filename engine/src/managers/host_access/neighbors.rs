@@ -13,6 +13,7 @@ use plan::{LinkTag, Neighbor, Op};
 use crate::Error;
 use crate::context::Context;
 use crate::diagnosis::findings::{self, AUTO_REPAIR_HINT};
+use crate::docker::host_gateway;
 use crate::endpoints::sandbox::{self, SandboxLinks};
 use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan_sources};
 
@@ -31,6 +32,7 @@ fn drift(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLi
     if let Some(current) = registry.networks.get(&network.id).filter(|current| current.settings.host_access) {
         let uses_ipv6 = endpoint.ep_iface.addrv6.is_some() || current.settings.accept_ra;
         missing.extend(lan_sources::reachable_addresses(&registry, current));
+        missing.extend(host_gateway::addresses(&registry, current, endpoint));
         let has_ipv6 = uses_ipv6 && links.link.mtu >= MIN_IPV6_MTU;
         missing.retain(|address| if address.is_ipv4() { uses_ipv4 } else { has_ipv6 });
     }

@@ -51,6 +51,17 @@ impl Manager for RouteManager {
         advertised::protect_subnets(cx, endpoint)
     }
 
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        // The rules for Docker's `host-gateway` depend on host access.
+        if previous.settings.host_access != network.settings.host_access {
+            let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+            for endpoint in &endpoints {
+                self.try_route_replies(cx, network, endpoint);
+            }
+        }
+        Ok(())
+    }
+
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         if let KernelEvent::SandboxChanged(namespace) = event {
             self.follow_sandbox(cx, namespace);

@@ -1,4 +1,5 @@
-//! Keeps the rules of [`plan::replies`] in each sandbox that has a LAN interface and another network.
+//! Keeps the rules of [`plan::replies`] in each sandbox that has a LAN interface and another network, and
+//! those of [`plan::host_gateway`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,6 +14,7 @@ use plan::{LinkTag, ObservedKind, ObservedLink, Op, Route};
 use super::RouteManager;
 use crate::Error;
 use crate::context::Context;
+use crate::docker::host_gateway;
 use crate::interfaces::namespaces;
 use crate::nftables::Owner;
 
@@ -123,9 +125,15 @@ fn converge(
             tag = LinkTag::of(endpoint.id.as_str());
             let mut offered = plan::routes(network, endpoint);
             offered.retain(|route| route.settings.table.is_none());
-            uplinks.push(Uplink { link, is_lan: !network.settings.driver.is_overlay(), offered });
+            let host_gateways = host_gateway::addresses(&cx.registry.lock(), network, endpoint);
+            uplinks.push(Uplink { link, is_lan: !network.settings.driver.is_overlay(), offered, host_gateways });
         } else {
-            uplinks.push(Uplink { link, is_lan: false, offered: routes_through_host(cx, link)? });
+            uplinks.push(Uplink {
+                link,
+                is_lan: false,
+                offered: routes_through_host(cx, link)?,
+                host_gateways: Vec::new(),
+            });
         }
     }
 
@@ -136,10 +144,13 @@ fn converge(
         hairpins.set(cx, namespace, replies::hairpins(&uplinks));
     }
 
-    if !ops.is_empty() {
-        let is_needed = ops.iter().any(|op| matches!(op, Op::PutRoute(..)));
+    let for_replies: Vec<&Op> = ops.iter().filter(|op| !plan::host_gateway::is_changed_by(op)).collect();
+    if !for_replies.is_empty() {
+        let is_needed = for_replies.iter().any(|op| matches!(op, Op::PutRoute(..)));
         let table = Table { is_needed, ..plan::nft::replies::container() };
         declare(cx, &Owner::Routing(namespace.clone()), netns, table);
+    }
+    if !ops.is_empty() {
         cx.kernel.apply(netns, tag, &ops)?;
     }
     Ok(())

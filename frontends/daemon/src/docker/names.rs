@@ -276,6 +276,7 @@ impl docker::Lookup for DockerNames {
     fn plugin_activated(&self) {
         // At boot, the ping's timeout then passes while Docker prepares its containers.
         self.client.send_ping();
+        super::host_gateway::publish(&self.engine);
         let _ = self.watcher.send(Message::DockerActive);
     }
 

@@ -59,12 +59,17 @@ fn message(rule: &Rule) -> RuleMessage {
     message
 }
 
+/// Returns the prefix of all addresses in the family of `message`.
+fn any_source(message: &RuleMessage) -> Option<IpNet> {
+    match message.header.family {
+        AddressFamily::Inet => Some(IpNet::V4(Ipv4Net::default())),
+        AddressFamily::Inet6 => Some(IpNet::V6(Ipv6Net::default())),
+        _ => None,
+    }
+}
+
 fn read_foreign(message: &RuleMessage) -> Option<Rule> {
-    let from = match message.header.family {
-        AddressFamily::Inet => IpNet::V4(Ipv4Net::default()),
-        AddressFamily::Inet6 => IpNet::V6(Ipv6Net::default()),
-        _ => return None,
-    };
+    let from = any_source(message)?;
     let mut priorities = OVERRULED_PRIORITIES;
     let priority = priorities.find(|priority| message.attributes.contains(&RuleAttribute::Priority(*priority)))?;
     Some(Rule { is_foreign: true, ..Rule::new(priority, from, 0) })
@@ -80,7 +85,7 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
     }
 
     let mut priority = 0;
-    let mut from = None;
+    let mut from = any_source(&message);
     let mut to = None;
     let mut table = None;
     let mut ignores_default = false;

@@ -131,9 +131,10 @@ fn container_answers_on_every_address_and_published_port() {
     assert!(server.run(&lan, &format!("ip route get 203.0.113.1 from {address}")).contains("via 192.168.1.20"));
     assert_tunnel_is_not_bypassed(&lan, server, &address);
 
-    for (network, server) in [("lan", &servers[1]), ("proxy", &servers[2])] {
+    // The kernel has three rules, and a container that stays on the LAN keeps two for `host-gateway`.
+    for (network, server, rules) in [("lan", &servers[1], 3), ("proxy", &servers[2], 5)] {
         node.docker(&format!("network disconnect {network} {}", server.name));
-        until_eq("IPv4 rules", &3, || server.run(&lan, "ip rule").lines().count());
+        until_eq("IPv4 rules", &rules, || server.run(&lan, "ip rule").lines().count());
         until!(!server.run(&lan, "ip -6 rule").contains("iif lo"));
         until!(!server.run(&lan, "nft list tables").contains("trunkline-replies"));
     }

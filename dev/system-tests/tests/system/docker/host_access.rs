@@ -154,6 +154,38 @@ fn host_uses_its_named_address_on_a_dhcp_network() {
 }
 
 #[test]
+fn host_gateway_leads_to_the_host_beside_any_other_network() {
+    let (host, _router) = lan();
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{MACVLAN} {STATIC} lan"));
+    node.start_container("--net lan --add-host host.docker.internal:host-gateway", "web");
+    node.ping("web", "host.docker.internal");
+
+    // Docker refuses its default bridge to a container that has a route into the bridge's subnet.
+    node.docker("network create --internal backend");
+    for change in ["connect backend", "connect bridge", "disconnect bridge"] {
+        node.docker(&format!("network {change} web"));
+        // Unlike a ping, a connection looks its route up again with its source address.
+        until!(node.try_docker("exec web timeout 2 wget host.docker.internal:9").stderr.contains("refused"));
+    }
+    node.check();
+
+    // A bridge with the default route keeps this traffic, so the host's firewall sees the same address as before.
+    node.docker("network create --subnet 10.8.0.0/24 apps");
+    node.docker("network connect apps web");
+    let hosts = node.inside("web", "grep host.docker.internal /etc/hosts");
+    let gateway = hosts.split_whitespace().next().unwrap();
+    until!(node.inside("web", &format!("ip route get {gateway}")).contains("via 10.8.0.1"));
+    node.docker("network disconnect apps web");
+
+    node.ok("network update -o host_access=false lan");
+    assert!(!node.inside("web", "ip rule").contains("32764:"));
+    let explained = node.daemon.cli(["explain", "web", "host.docker.internal"]).unwrap();
+    assert!(!explained.success() && !explained.stdout.contains("carrier"), "{explained}");
+}
+
+#[test]
 fn routing_rule_that_breaks_host_access_is_named() {
     let (host, _router) = lan();
     host.add_address("eth0", "192.168.1.250/24").unwrap();
