@@ -1,23 +1,64 @@
-//! Predicts which names Docker's resolver has for a container, from what the daemon has read in Docker's API.
+//! Decides what a name means to a Docker container, from what the daemon has read about Docker's containers.
 //!
-//! Docker forwards a query for any other name, so asking it is slow and reveals the name to an upstream server.
+//! A name leads first to the container's own project, then to its neighbors on Docker's networks, and only then to
+//! strangers on Trunkline's. Docker's resolver knows no projects, so it is asked only about names that are not listed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use model::dns::{DockerAttachment, DockerContainer};
 
-use crate::{reverse, wire};
+use crate::scope::{Lookup, Scope};
+use crate::{Client, Domain, Table, reverse};
 
 /// Who answers a query from a Docker container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Owner {
-    /// The name is Docker's.
+    /// The directory has these addresses for the name.
+    Directory(Vec<IpAddr>),
+    /// The name belongs to a container that is stopped or out of reach. No other may stand in for it.
+    Absent,
+    /// The query is a reverse lookup of one of Docker's addresses.
     Docker,
     /// The name is Trunkline's or a public one.
     NotDocker,
     /// Only Docker's resolver can tell.
     Unknown,
+}
+
+/// What Trunkline's own records say about a name.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Records<'a> {
+    /// Whether they have addresses for it.
+    has_answer: bool,
+    /// The name, or its part before a search domain, if only containers outside the client's project have that.
+    of_stranger: Option<&'a str>,
+}
+
+impl<'a> Records<'a> {
+    /// Looks up the lowercase `name` for `client`.
+    pub fn of(table: &Table, domain: &Domain, name: &'a str, client: Client<'_>) -> Self {
+        let scope = Scope::new(table, client);
+        let has_answer = !matches!(scope.find(name, domain), Lookup::Foreign | Lookup::Unused { .. });
+        let short = scope.without_search_domain(name).unwrap_or(name);
+        Self { has_answer, of_stranger: scope.leads_to_stranger(short).then_some(short) }
+    }
+}
+
+/// The containers among which a name is looked up.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    Project(String),
+    Network(String),
+}
+
+/// How far a container is from the client. The fields are in the order of their importance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Distance {
+    is_stranger: bool,
+    is_trunkline: bool,
+    /// The position of the network among the client's.
+    position: usize,
 }
 
 /// Docker's containers on this host.
@@ -26,8 +67,8 @@ pub struct DockerDirectory {
     containers: BTreeMap<String, DockerContainer>,
     /// Container IDs by sandbox.
     by_sandbox: BTreeMap<String, String>,
-    /// Container IDs by network ID, and by lowercase name or IP address.
-    by_name: BTreeMap<(String, String), BTreeSet<String>>,
+    /// Container IDs by group, and by lowercase name or IP address.
+    by_name: BTreeMap<(Group, String), BTreeSet<String>>,
     is_stale: bool,
 }
 
@@ -35,8 +76,10 @@ impl DockerDirectory {
     /// Adds, replaces or removes the container `id`.
     pub fn set(&mut self, id: String, container: Option<DockerContainer>) {
         if let Some(previous) = self.containers.remove(&id) {
-            self.by_sandbox.remove(&previous.sandbox);
-            for key in previous.networks.iter().flat_map(keys) {
+            if let Some(sandbox) = &previous.sandbox {
+                self.by_sandbox.remove(sandbox);
+            }
+            for key in keys(&previous) {
                 let Some(ids) = self.by_name.get_mut(&key) else { continue };
                 ids.remove(&id);
                 if ids.is_empty() {
@@ -46,8 +89,10 @@ impl DockerDirectory {
         }
 
         let Some(container) = container else { return };
-        self.by_sandbox.insert(container.sandbox.clone(), id.clone());
-        for key in container.networks.iter().flat_map(keys) {
+        if let Some(sandbox) = &container.sandbox {
+            self.by_sandbox.insert(sandbox.clone(), id.clone());
+        }
+        for key in keys(&container) {
             self.by_name.entry(key).or_default().insert(id.clone());
         }
         self.containers.insert(id, container);
@@ -63,78 +108,121 @@ impl DockerDirectory {
         self.containers.get(self.by_sandbox.get(sandbox)?)
     }
 
-    /// Decides who answers a container's query for the lowercase `name`, for which Trunkline may have an answer.
-    pub fn owner(&self, sandbox: &str, name: &str, has_answer: bool) -> Owner {
-        let Some(DockerContainer { networks, links, .. }) = self.container(sandbox) else { return Owner::Unknown };
-        if networks.iter().any(|network| network.is_swarm || (self.is_stale && !network.is_trunkline)) {
+    /// Decides who answers a container's query for the lowercase `name`.
+    pub fn owner(&self, sandbox: &str, name: &str, records: Records<'_>) -> Owner {
+        let Some(client) = self.container(sandbox) else { return Owner::Unknown };
+        let has_swarm = client.networks.iter().any(|network| network.is_swarm);
+        let may_be_outdated = self.is_stale && client.networks.iter().any(|network| !network.is_trunkline);
+
+        if let Some(address) = reverse::address(name) {
+            if !self.neighbors(client, &address.to_string()).is_empty() {
+                return Owner::Docker;
+            }
+            return if has_swarm || may_be_outdated { Owner::Unknown } else { Owner::NotDocker };
+        }
+
+        // A client that fails to resolve `db` goes on to `db.lan`, for which the router has the stranger.
+        if let Some(short) = records.of_stranger
+            && self.is_absent(client, short)
+        {
+            return Owner::Absent;
+        }
+
+        let link = client.links.get(name);
+        let mut found = self.neighbors(client, link.map_or(name, String::as_str));
+        // Docker's resolver is right unless it can choose an address on one of Trunkline's networks.
+        let is_on_trunkline = records.has_answer || found.keys().any(|distance| distance.is_trunkline);
+        if (has_swarm || may_be_outdated) && !is_on_trunkline {
             return Owner::Unknown;
         }
-        if let Some(address) = reverse::address(name) {
-            let is_listed = networks.iter().any(|network| self.contains(network, &address.to_string()));
-            return if is_listed { Owner::Docker } else { Owner::NotDocker };
-        }
 
-        // A link has no address unless its target is running.
-        let mut may_be_dockers = links.iter().any(|link| link.eq_ignore_ascii_case(name));
-        for network in networks {
-            let short = without_network(name, network);
-            let is_listed = self.contains(network, name) || short.is_some_and(|short| self.contains(network, short));
-            if has_answer {
-                // On its own networks, Trunkline also knows the health of replicas, and those on other hosts.
-                may_be_dockers |= is_listed && !network.is_trunkline;
-            } else if is_listed {
-                return Owner::Docker;
-            } else {
-                // The container may have started too recently to be listed.
-                may_be_dockers |= short.is_some() || !name.contains('.');
+        let is_own_record = records.has_answer && records.of_stranger != Some(name);
+        match found.pop_first() {
+            Some((_, addresses)) if link.is_some() => Owner::Directory(addresses),
+            Some((Distance { is_stranger: false, is_trunkline: false, .. }, addresses)) => Owner::Directory(addresses),
+            // On its own networks, Trunkline also knows the health of replicas, and those on other hosts.
+            _ if is_own_record => Owner::NotDocker,
+            _ if self.is_absent(client, name) => Owner::Absent,
+            Some((Distance { is_stranger: false, .. }, addresses)) => Owner::Directory(addresses),
+            _ if has_swarm => Owner::Unknown,
+            Some((distance, addresses)) if !distance.is_trunkline || !records.has_answer => Owner::Directory(addresses),
+            _ if !records.has_answer && may_be_container(client, name) => Owner::Unknown,
+            _ => Owner::NotDocker,
+        }
+    }
+
+    /// Returns the addresses of the running containers that have `name` on the client's networks.
+    fn neighbors(&self, client: &DockerContainer, name: &str) -> BTreeMap<Distance, Vec<IpAddr>> {
+        let mut found: BTreeMap<Distance, Vec<IpAddr>> = BTreeMap::new();
+        for (position, network) in client.networks.iter().enumerate() {
+            let mut others = BTreeSet::new();
+            for name in std::iter::once(name).chain(without_network(name, network)) {
+                others.extend(self.ids(Group::Network(network.name.clone()), name).into_iter().flatten());
             }
-        }
-        if may_be_dockers { Owner::Unknown } else { Owner::NotDocker }
-    }
 
-    /// Corrects Docker's `response` to a container's query for the lowercase `name`. Docker keeps answering with the
-    /// address that a container started with, even after a DHCP server has moved it.
-    pub fn correct(&self, sandbox: &str, name: &str, response: Vec<u8>) -> Vec<u8> {
-        let moves = self.moves(sandbox, name);
-        if moves.is_empty() { response } else { wire::replace_ipv4(&response, |old| moves.get(&old.into()).copied()) }
-    }
-
-    /// Returns the old and current addresses of the moved containers that have `name`. An old address alone identifies
-    /// no container, because another one may have started with it since.
-    fn moves(&self, sandbox: &str, name: &str) -> BTreeMap<IpAddr, Ipv4Addr> {
-        let mut moves = BTreeMap::new();
-        let Some(DockerContainer { networks, links, .. }) = self.container(sandbox) else { return moves };
-        let is_link = links.iter().any(|link| link.eq_ignore_ascii_case(name));
-
-        for network in networks.iter().filter(|network| network.is_trunkline) {
-            let named: Vec<&DockerContainer> = if is_link {
-                // The directory does not have the targets of links.
-                self.containers.values().collect()
-            } else {
-                let names = std::iter::once(name).chain(without_network(name, network));
-                let ids = names.filter_map(|name| self.by_name.get(&(network.id.clone(), name.to_owned()))).flatten();
-                ids.filter_map(|id| self.containers.get(id)).collect()
-            };
-
-            for other in named.iter().flat_map(|found| &found.networks).filter(|other| other.id == network.id) {
-                if let Some(current) = other.moved_to
-                    && let Some(old) = other.addresses.iter().find(|address| address.is_ipv4())
-                {
-                    moves.insert(*old, current);
+            for other in others.into_iter().filter_map(|id| self.containers.get(id)) {
+                let is_stranger = client.project.is_none() || other.project != client.project;
+                let distance = Distance { is_stranger, is_trunkline: network.is_trunkline, position };
+                let shared = other.networks.iter().filter(|other| other.name == network.name);
+                for address in shared.flat_map(current_addresses) {
+                    found.entry(distance).or_default().push(address);
                 }
             }
         }
-        moves
+        found
     }
 
-    fn contains(&self, network: &DockerAttachment, name: &str) -> bool {
-        self.by_name.contains_key(&(network.id.clone(), name.to_owned()))
+    /// Returns whether `name` belongs to the client's project or to a neighbor on one of Docker's own networks, but
+    /// leads to neither of them now.
+    fn is_absent(&self, client: &DockerContainer, name: &str) -> bool {
+        // An alias such as `cloud.example.com` is a public name too.
+        if name.contains('.') {
+            return false;
+        }
+        if let Some(target) = client.links.get(name) {
+            return self.neighbors(client, target).is_empty();
+        }
+
+        let mut groups = Vec::from_iter(client.project.clone().map(Group::Project));
+        for network in client.networks.iter().filter(|network| !network.is_trunkline) {
+            groups.push(Group::Network(network.name.clone()));
+        }
+        let is_reserved = groups.into_iter().any(|group| self.ids(group, name).is_some());
+        is_reserved && self.neighbors(client, name).keys().all(|distance| distance.is_stranger && distance.is_trunkline)
+    }
+
+    fn ids(&self, group: Group, name: &str) -> Option<&BTreeSet<String>> {
+        self.by_name.get(&(group, name.to_owned()))
     }
 }
 
-fn keys(network: &DockerAttachment) -> impl Iterator<Item = (String, String)> {
-    let names = network.names.iter().map(|name| name.to_ascii_lowercase());
-    names.chain(network.addresses.iter().map(ToString::to_string)).map(|name| (network.id.clone(), name))
+fn keys(container: &DockerContainer) -> Vec<(Group, String)> {
+    let mut keys = Vec::new();
+    for network in &container.networks {
+        for address in &network.addresses {
+            keys.push((Group::Network(network.name.clone()), address.to_string()));
+        }
+        for name in &network.names {
+            keys.push((Group::Network(network.name.clone()), name.to_ascii_lowercase()));
+            if let Some(project) = &container.project {
+                keys.push((Group::Project(project.clone()), name.to_ascii_lowercase()));
+            }
+        }
+    }
+    keys
+}
+
+/// Returns a container's addresses. Docker keeps the one that it started with, even after a DHCP server has moved it.
+fn current_addresses(network: &DockerAttachment) -> impl Iterator<Item = IpAddr> {
+    network.addresses.iter().map(|address| match network.moved_to {
+        Some(current) if address.is_ipv4() => current.into(),
+        _ => *address,
+    })
+}
+
+/// Returns whether `name` could be that of a container that has started too recently to be listed.
+fn may_be_container(client: &DockerContainer, name: &str) -> bool {
+    !name.contains('.') || client.networks.iter().any(|network| without_network(name, network).is_some())
 }
 
 /// Returns the first part of `NAME.NETWORK`.
@@ -143,82 +231,4 @@ fn without_network<'n>(name: &'n str, network: &DockerAttachment) -> Option<&'n 
 }
 
 #[cfg(test)]
-mod tests {
-    use hickory_proto::op::{Message, Query};
-    use hickory_proto::rr::{RData, RecordType};
-
-    use super::*;
-
-    fn add(directory: &mut DockerDirectory, name: &str, number: u8, networks: &[&str]) {
-        let networks = networks.iter().map(|&network| DockerAttachment {
-            id: network.into(),
-            name: network.into(),
-            is_trunkline: network == "app",
-            is_swarm: network == "swarm",
-            names: vec![name.into(), format!("{name}.Example.org")],
-            addresses: vec![[10, 0, 0, number].into()],
-            endpoint: String::new(),
-            moved_to: None,
-        });
-        let container = DockerContainer {
-            sandbox: name.into(),
-            dns_servers: Vec::new(),
-            links: vec!["link".into()],
-            networks: networks.collect(),
-        };
-        directory.set(name.into(), Some(container));
-    }
-
-    #[test]
-    fn only_the_names_of_a_moved_container_get_its_current_address() {
-        let mut directory = DockerDirectory::default();
-        for (name, number) in [("client", 1), ("web", 2), ("successor", 2)] {
-            add(&mut directory, name, number, &["app"]);
-        }
-        let mut web = directory.container("web").unwrap().clone();
-        web.networks[0].moved_to = Some([10, 0, 0, 9].into());
-        directory.set("web".into(), Some(web));
-
-        for (name, expected) in [("web", 9), ("web.app", 9), ("web.example.org", 9), ("link", 9), ("successor", 2)] {
-            let mut response = Message::response(0, hickory_proto::op::OpCode::Query);
-            response.add_query(Query::query(name.parse().unwrap(), RecordType::A));
-            let old = RData::A(Ipv4Addr::new(10, 0, 0, 2).into());
-            response.add_answer(hickory_proto::rr::Record::from_rdata(name.parse().unwrap(), 600, old));
-            let corrected = Message::from_vec(&directory.correct("client", name, response.to_vec().unwrap())).unwrap();
-            assert_eq!(corrected.answers[0].data.ip_addr(), Some([10, 0, 0, expected].into()), "{name}");
-        }
-    }
-
-    #[test]
-    fn docker_is_asked_only_about_names_that_it_could_have() {
-        let mut directory = DockerDirectory::default();
-        add(&mut directory, "web", 1, &["app", "br"]);
-        add(&mut directory, "db", 2, &["app"]);
-        add(&mut directory, "near", 3, &["br"]);
-        add(&mut directory, "task", 4, &["app", "swarm"]);
-
-        for (client, name, has_answer, expected) in [
-            ("web", "db", true, Owner::NotDocker),
-            ("web", "example.org", false, Owner::NotDocker),
-            ("web", "near.example.org", false, Owner::Docker),
-            ("web", "near.br", false, Owner::Docker),
-            ("web", "3.0.0.10.in-addr.arpa", false, Owner::Docker),
-            ("web", "near", true, Owner::Unknown),
-            ("web", "link", true, Owner::Unknown),
-            ("web", "new", false, Owner::Unknown),
-            ("web", "new.br", false, Owner::Unknown),
-            ("db", "near.example.org", false, Owner::NotDocker),
-            ("db", "3.0.0.10.in-addr.arpa", false, Owner::NotDocker),
-            ("task", "tasks.service", false, Owner::Unknown),
-            ("unlisted", "db", true, Owner::Unknown),
-        ] {
-            assert_eq!(directory.owner(client, name, has_answer), expected, "{client} {name}");
-        }
-
-        directory.set("near".into(), None);
-        assert_eq!(directory.owner("web", "near.example.org", false), Owner::NotDocker);
-        directory.mark_stale();
-        assert_eq!(directory.owner("web", "example.org", false), Owner::Unknown);
-        assert_eq!(directory.owner("db", "example.org", false), Owner::NotDocker);
-    }
-}
+mod tests;

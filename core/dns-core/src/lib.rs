@@ -15,11 +15,11 @@ mod scope;
 mod table;
 mod wire;
 
-pub use docker::{DockerDirectory, Owner};
+pub use docker::{DockerDirectory, Owner, Records};
 pub use domain::Domain;
 pub use message::{
-    Outcome, Overrides, Reply, answered_addresses, is_dockers_own, is_response_to, outcome, ownership_queries, probe,
-    reply, shuffle,
+    Outcome, Overrides, Reply, address_response, answered_addresses, is_dockers_own, is_response_to, outcome,
+    ownership_queries, probe, reply, shuffle,
 };
 pub use query::{MAX_QUERY_BYTES, Query, Rejected};
 pub use scope::Client;

@@ -78,9 +78,15 @@ pub fn reply(table: &Table, domain: &Domain, query: &Query, client: Client<'_>) 
     }
 }
 
+/// Encodes the response to a `query` for a name that has `addresses`, or that does not exist if it is `None`.
+pub fn address_response(query: &Query, addresses: Option<Vec<IpAddr>>) -> Option<Vec<u8>> {
+    let Some(addresses) = addresses else { return query.encode_response(ResponseCode::NXDomain, Vec::new()) };
+    query.encode_response(ResponseCode::NoError, answers(&query.question, Lookup::Addresses(addresses)))
+}
+
 /// Returns the records that answer `question`. A name with no record of the requested type gets an empty answer, not
 /// NXDOMAIN (RFC 4074 section 4.2).
-pub(crate) fn answers(question: &op::Query, found: Lookup) -> Vec<Record> {
+fn answers(question: &op::Query, found: Lookup) -> Vec<Record> {
     let (target, data): (_, Vec<RData>) = match found {
         Lookup::Addresses(addresses) => (None, addresses.into_iter().map(address_data).collect()),
         Lookup::Alias(target, addresses) => (dns_name(&target), addresses.into_iter().map(address_data).collect()),

@@ -85,6 +85,11 @@ impl Query {
         self.name.as_deref()
     }
 
+    /// Returns whether the query asks for A or AAAA records.
+    pub fn asks_for_addresses(&self) -> bool {
+        self.question.query_type.is_ip_addr()
+    }
+
     /// Returns whether the query arrived over TCP.
     pub fn is_tcp(&self) -> bool {
         self.tcp

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::Resolver;
-use model::dns::DnsEndpoint;
+use model::dns::{Availability, DnsEndpoint};
+use model::{Resolver, Timestamp};
 
 use crate::{Domain, Table, reverse};
 
@@ -161,7 +161,7 @@ impl<'a> Scope<'a> {
         let mut all = self.endpoints_called(name, network, fully_qualified);
         all.retain(|endpoint| !endpoint.rootless || self.shares_namespace(endpoint));
         let in_own_namespace = all.iter().copied().filter(|endpoint| self.shares_namespace(endpoint));
-        if let Some(found) = collect_addresses(in_own_namespace) {
+        if let Some(found) = collect_addresses(self.nearest(name, in_own_namespace.collect()).into_iter()) {
             return Some(found);
         }
 
@@ -182,6 +182,42 @@ impl<'a> Scope<'a> {
             return None;
         }
         collect_addresses(all.into_iter())
+    }
+
+    /// Selects the `endpoints` that the client means by `name`: those in its own project, else those on its other
+    /// networks, else one service on a LAN, where unrelated projects meet.
+    fn nearest(&self, name: &str, mut endpoints: Vec<&'a DnsEndpoint>) -> Vec<&'a DnsEndpoint> {
+        endpoints.retain(|endpoint| !endpoint.addresses.is_empty());
+        let distance = |endpoint: &DnsEndpoint| (!self.shares_project(endpoint), endpoint.mdns.is_some());
+        let least = endpoints.iter().map(|endpoint| distance(endpoint)).min();
+        endpoints.retain(|endpoint| Some(distance(endpoint)) == least);
+
+        if let Some(first) = endpoints.iter().filter_map(|endpoint| LanClaim::of(endpoint, name)).min() {
+            endpoints.retain(|endpoint| LanClaim::of(endpoint, name).is_some_and(|claim| claim.owner == first.owner));
+        }
+        endpoints
+    }
+
+    /// Returns whether visible endpoints are called `name`, and none of them is in the client's project.
+    pub(crate) fn leads_to_stranger(&self, name: &str) -> bool {
+        let found = self.endpoints_called(name, None, false);
+        !found.is_empty() && !found.iter().any(|endpoint| self.shares_project(endpoint))
+    }
+
+    fn shares_project(&self, endpoint: &DnsEndpoint) -> bool {
+        // A rootless container has no labels, so its user stands for its project.
+        if endpoint.rootless {
+            return self.shares_namespace(endpoint);
+        }
+        endpoint.project.is_some() && self.own.iter().any(|own| own.project == endpoint.project)
+    }
+
+    /// Returns `name` without a search domain of the client, if it has one.
+    pub(crate) fn without_search_domain<'n>(&self, name: &'n str) -> Option<&'n str> {
+        let (short, domain) = name.split_once('.')?;
+        let mut leased = self.own.iter().flat_map(|own| &own.local).flat_map(|local| &local.lease.search);
+        let is_searched = domain == Resolver::SEARCH_DOMAIN || leased.any(|other| other.eq_ignore_ascii_case(domain));
+        is_searched.then_some(short)
     }
 
     /// Returns the visible endpoints called `name`, in all namespaces.
@@ -241,6 +277,28 @@ impl<'a> Scope<'a> {
             Client::External => None,
         };
         arrival.into_iter().chain(self.own.iter().map(|endpoint| endpoint.network.as_str()))
+    }
+}
+
+/// An endpoint's claim to a name on a LAN. The least one wins, so that `NAME` and `NAME.local` agree.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LanClaim<'a> {
+    is_host_down: bool,
+    lacks_local_name: bool,
+    created: Timestamp,
+    owner: &'a str,
+}
+
+impl<'a> LanClaim<'a> {
+    fn of(endpoint: &'a DnsEndpoint, name: &str) -> Option<Self> {
+        let mdns = endpoint.mdns.as_ref()?;
+        let wanted = mdns.names.iter().find(|wanted| wanted.label == name)?;
+        Some(Self {
+            is_host_down: endpoint.availability == Availability::HostDown,
+            lacks_local_name: !mdns.held.contains(&wanted.label),
+            created: mdns.created,
+            owner: &wanted.owner,
+        })
     }
 }
 

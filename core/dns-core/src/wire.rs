@@ -3,8 +3,6 @@
 //! Names are skipped instead of decoded. A decoder follows compression pointers, and each of thousands of names can
 //! lead through thousands of them.
 
-use std::net::Ipv4Addr;
-
 use hickory_proto::op::Header;
 use hickory_proto::rr::RecordType;
 use hickory_proto::serialize::binary::BinDecodable;
@@ -40,8 +38,6 @@ pub(crate) struct Record<'a> {
     pub(crate) class: u16,
     pub(crate) ttl: u32,
     pub(crate) data: &'a [u8],
-    /// The number of bytes between `data` and the end of the message.
-    remaining: usize,
 }
 
 impl<'a> Parts<'a> {
@@ -85,21 +81,6 @@ impl PartialEq for Question<'_> {
     }
 }
 
-/// Replaces each address in the A records of the answer section for which `replacement` returns another.
-pub(crate) fn replace_ipv4(message: &[u8], replacement: impl Fn(Ipv4Addr) -> Option<Ipv4Addr>) -> Vec<u8> {
-    let mut changed = message.to_vec();
-    let Some(parts) = Parts::split(message) else { return changed };
-    for record in parts.answers().filter(|record| record.kind == RecordType::A) {
-        if let Ok(old) = <[u8; 4]>::try_from(record.data)
-            && let Some(new) = replacement(old.into())
-        {
-            let end = message.len() - record.remaining;
-            changed[end - old.len()..end].copy_from_slice(&new.octets());
-        }
-    }
-    changed
-}
-
 fn take_question<'a>(bytes: &mut &'a [u8]) -> Option<Question<'a>> {
     let (name, is_compressed) = take_name(bytes)?;
     // A pointer could only lead into the header, whose ID changes when the query is forwarded.
@@ -116,7 +97,7 @@ fn take_record<'a>(bytes: &mut &'a [u8]) -> Option<Record<'a>> {
     let ttl = u32::from_be_bytes(*take(bytes)?);
     let length = u16::from_be_bytes(*take(bytes)?);
     let data = bytes.split_off(..usize::from(length))?;
-    Some(Record { kind: kind.into(), class, ttl, data, remaining: bytes.len() })
+    Some(Record { kind: kind.into(), class, ttl, data })
 }
 
 /// Removes a name from the start of `bytes`. Returns it, and whether it ends with a pointer.

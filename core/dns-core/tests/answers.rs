@@ -460,3 +460,41 @@ proptest! {
         let _ = servfail(&question);
     }
 }
+
+#[test]
+fn short_name_leads_to_the_own_project_then_to_other_networks_and_then_to_one_service() {
+    let member = |number: u8, project: &str, name: &str| {
+        let mdns = model::mdns::MdnsEndpoint {
+            names: vec![model::mdns::MdnsName { label: name.into(), owner: project.into() }],
+            mac: None,
+            link_local: None,
+            held: Vec::new(),
+            subnets: Vec::new(),
+            created: model::Timestamp(number.into()),
+        };
+        let plain = endpoint(number, name, "lan", &[&format!("10.0.0.{number}")]);
+        DnsEndpoint { project: Some(project.into()), mdns: Some(mdns), ..plain }
+    };
+    let sandbox = Some(NamespaceId { device: 4, inode: 7, boot: "b".into(), user: None });
+    let mut table = Table::default();
+    table.put(DnsEndpoint { sandbox: sandbox.clone(), ..member(1, "blog", "web") });
+    table.put(DnsEndpoint { sandbox, ..endpoint(2, "web", "app", &["10.1.0.2"]) });
+    let mut holder = member(6, "cloud", "db");
+    holder.mdns.as_mut().unwrap().held.push("db".into());
+
+    for (added, expected) in [
+        (member(3, "wiki", "db"), "[10.0.0.3]"),
+        (member(4, "shop", "db"), "[10.0.0.3]"),
+        (member(5, "wiki", "db"), "[10.0.0.3, 10.0.0.5]"),
+        (holder, "[10.0.0.6]"),
+        (endpoint(7, "db", "app", &["10.1.0.7"]), "[10.1.0.7]"),
+        (DnsEndpoint { local: None, ..member(8, "blog", "db") }, "[10.0.0.8]"),
+    ] {
+        table.put(added);
+        let query = question("db.", RecordType::A, None);
+        let Reply::Answer(answer) = reply(&table, &"internal".parse().unwrap(), &query, on_lan(1), false) else {
+            panic!("db was not found");
+        };
+        assert_eq!(format!("{:?}", dns_core::answered_addresses(&answer)), expected);
+    }
+}

@@ -197,7 +197,9 @@ impl<'a> Lookup<'a> {
         if server == DOCKER_RESOLVER && self.name == label && endpoint.container.namespace.is_none() {
             let host = self.case.name(&Site::host(&self.site.host));
             step.defer_to_check(format!(
-                "Run `trunkline check` on {host}, which reports why its lookups do not reach Trunkline's DNS server"
+                "If the project or a bridge of {source} has its own {label}, start that container on a network that \
+                 both are on. Otherwise, run `trunkline check` on {host}, which reports why the lookups do not reach \
+                 Trunkline's DNS server"
             ))
         } else if server != DOCKER_RESOLVER && !self.is_ours(server) {
             step.with_fix(format!("Make {source} use Trunkline's DNS server, {ours}"))

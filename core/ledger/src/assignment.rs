@@ -6,7 +6,7 @@ use model::{Container, Endpoint, HostId, MacAddr, Name, Owner, Runtime, Timestam
 use serde::{Deserialize, Serialize};
 
 /// The label and value with which Compose marks the containers of `up`, as opposed to those of `run`.
-const COMPOSE_SERVICE: (&str, &str) = ("com.docker.compose.oneoff", "False");
+const COMPOSE_SERVICE: (&str, &str) = (model::compose::ONE_OFF, "False");
 
 /// The addresses that an endpoint had when it was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -43,6 +43,15 @@ impl Container {
         Self::field(text.trim_start_matches(['_', '.', '-']))
     }
 
+    /// Returns `name` as the LAN learns it, in `.local` and through DHCP. A rootless container's names start with its
+    /// user's, so that they cannot stand for a device or for one of root's containers.
+    pub fn name_on_lan(&self, name: &str) -> String {
+        match &self.namespace {
+            Some(user) if self.rootless => format!("{}-{name}", user.as_str().replace('.', "-")),
+            _ => name.to_owned(),
+        }
+    }
+
     /// Returns whether nothing is known about the container.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -2,6 +2,7 @@
 //!
 //! Each packet contains one JSON value and may carry socket file descriptors.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -60,6 +61,9 @@ pub struct DnsEndpoint {
     /// Whether `namespace` is a user without privileges, whose names other clients never get without asking for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rootless: bool,
+    /// The Compose project, whose containers get each other before any others with the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Network name.
     pub network: String,
     /// IP addresses.
@@ -96,6 +100,7 @@ impl DnsEndpoint {
             aliases: Vec::new(),
             namespace: None,
             rootless: false,
+            project: None,
             network,
             addresses,
             availability: Availability::Ready,
@@ -146,24 +151,24 @@ pub struct Redirect {
     pub all: bool,
 }
 
-/// A container as Docker's resolver knows it. It need not be on a Trunkline network.
+/// The names of a Docker container. It need not be running, or be on a Trunkline network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DockerContainer {
-    /// See [`DnsListener::sandbox`].
-    pub sandbox: String,
+    /// See [`DnsListener::sandbox`]. It is `None` unless the container is running.
+    pub sandbox: Option<String>,
+    /// Its Compose project.
+    pub project: Option<String>,
     /// Its `--dns` servers. Old versions of Docker do not pass them to plugins if the container has published ports.
     pub dns_servers: Vec<String>,
-    /// The names by which only this container knows others.
-    pub links: Vec<String>,
-    /// Its user-defined networks.
+    /// The names by which only this container knows others, each with the other's name. Both are in lowercase.
+    pub links: BTreeMap<String, String>,
+    /// Its user-defined networks, in the order in which Docker's resolver searches them.
     pub networks: Vec<DockerAttachment>,
 }
 
 /// A container's names on one of Docker's networks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DockerAttachment {
-    /// Docker's ID of the network.
-    pub id: String,
     /// Docker's name of the network.
     pub name: String,
     /// Whether the network has one of Trunkline's drivers.
@@ -172,7 +177,7 @@ pub struct DockerAttachment {
     pub is_swarm: bool,
     /// The container's name and aliases.
     pub names: Vec<String>,
-    /// The container's IP addresses, according to Docker.
+    /// The container's IP addresses, according to Docker. It has none unless it is running.
     pub addresses: Vec<IpAddr>,
     /// Docker's ID of the endpoint.
     pub endpoint: String,

@@ -9,6 +9,7 @@ mod bandwidth;
 pub mod capture;
 pub mod cluster;
 mod code;
+pub mod compose;
 mod container;
 pub mod dns;
 mod driver;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp};
+use crate::{Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp, compose};
 
 /// The UDP port of multicast DNS.
 pub const PORT: u16 = 5353;
@@ -25,10 +25,6 @@ const MAX_LABEL_BYTES: usize = 63;
 /// The lengths of a container's short and full ID, which runtimes use as its default hostname.
 const ID_LENGTHS: [usize; 2] = [12, 64];
 
-/// The label in which Compose records the project of a container.
-pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
-const COMPOSE_SERVICE: &str = "com.docker.compose.service";
-
 /// What the DNS server needs to publish an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MdnsEndpoint {
@@ -36,6 +32,10 @@ pub struct MdnsEndpoint {
     pub names: Vec<MdnsName>,
     /// The endpoint's MAC address, unless it shares the parent interface's.
     pub mac: Option<MacAddr>,
+    /// The source of messages over IPv6 while the endpoint has no other IPv6 address. It is never published.
+    pub link_local: Option<IpAddr>,
+    /// The labels that a local endpoint holds, according to the DNS server's latest report.
+    pub held: Vec<String>,
     /// The subnets of the endpoint's addresses.
     pub subnets: Vec<IpNet>,
     /// Creation time. The oldest endpoint gets a name that is free.
@@ -47,7 +47,7 @@ pub struct MdnsEndpoint {
 pub struct MdnsName {
     /// The name in lowercase, without [`SUFFIX`].
     pub label: String,
-    /// Identifies the project. Endpoints share a name if this is equal, and compete for it otherwise.
+    /// Identifies the service. Endpoints share a name if this is equal, and compete for it otherwise.
     pub owner: String,
 }
 
@@ -58,11 +58,13 @@ pub struct MdnsStatus {
     pub endpoint: EndpointId,
     /// The labels that the endpoint holds, in the order of [`MdnsEndpoint::names`].
     pub held: Vec<String>,
-    /// The labels that others hold, each with an address of the holder.
+    /// The labels that others answer for, each with an address of the other party. If a label is also in `held`, that
+    /// party is a container without a right to it.
     pub conflicts: Vec<(String, IpAddr)>,
 }
 
-/// Returns the names that `endpoint` should have: its Compose service, hostname, aliases and container name.
+/// Returns the names that `endpoint` asks for: its Compose service, hostname, aliases and container name. A one-off
+/// container asks only for the last of these.
 pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
     // Without its project, the container could share a name with another project's.
     if !endpoint.is_identified() {
@@ -75,9 +77,18 @@ pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
         endpoint.aliases.iter().partition(|alias| is_service(endpoint, alias.as_str()));
     aliases.retain(|alias| Some(*alias) != own_name);
 
+    let mut wanted = Vec::new();
+    if !endpoint.options.labels.is_one_off() {
+        wanted.extend(service);
+        wanted.extend(&container.hostname);
+        wanted.extend(&aliases);
+    }
+    wanted.extend(own_name);
+
     let mut names: Vec<MdnsName> = Vec::new();
-    for name in service.into_iter().chain(&container.hostname).chain(aliases.iter().copied()).chain(own_name) {
+    for name in wanted {
         let Some(label) = label_of(name.as_str()) else { continue };
+        let Some(label) = label_of(&container.name_on_lan(&label)) else { continue };
         if names.iter().all(|known| known.label != label) {
             names.push(MdnsName { label, owner: owner(endpoint, aliases.contains(&name)) });
         }
@@ -87,7 +98,7 @@ pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
 
 /// Returns whether `name` is the Compose service of `endpoint`.
 pub fn is_service(endpoint: &Endpoint, name: &str) -> bool {
-    endpoint.options.labels.get(COMPOSE_SERVICE).is_some_and(|service| service.eq_ignore_ascii_case(name))
+    endpoint.options.labels.get(compose::SERVICE).is_some_and(|service| service.eq_ignore_ascii_case(name))
 }
 
 /// Converts a name to a label. Returns `None` for a name in another domain, and for a container ID.
@@ -108,8 +119,8 @@ fn owner(endpoint: &Endpoint, is_alias: bool) -> String {
     let namespace = endpoint.container.namespace.as_ref().map_or("", Name::as_str);
     let kind = if endpoint.container.rootless { "user" } else { "namespace" };
 
-    match labels.get(COMPOSE_PROJECT) {
-        Some(project) if !project.starts_with(Labels::FROM_IMAGE) => format!("{kind}/{namespace}/project/{project}"),
+    match labels.project().zip(labels.get(compose::SERVICE)) {
+        Some((project, service)) if !labels.is_one_off() => format!("{kind}/{namespace}/service/{project}/{service}"),
         _ if is_alias && labels.get(Labels::UNKNOWN).is_none() => format!("{kind}/{namespace}/alias"),
         _ => format!("{kind}/{namespace}/container/{}", endpoint.display_name()),
     }

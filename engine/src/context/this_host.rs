@@ -43,6 +43,15 @@ impl ThisHost {
         }
     }
 
+    /// Returns whether the LAN may know this host as `label`. DHCP turns underscores into hyphens.
+    pub(crate) fn is_called(&self, label: &str) -> bool {
+        let label = label.replace('_', "-");
+        [kernel::hostname(), self.name.clone()].iter().any(|name| {
+            let first = name.split('.').next().unwrap_or_default();
+            first.replace('_', "-").eq_ignore_ascii_case(&label)
+        })
+    }
+
     /// Returns a copy of the addresses. Returning a guard would deadlock a statement that calls this twice.
     pub(crate) fn address(&self) -> HostAddress {
         *self.address.lock()

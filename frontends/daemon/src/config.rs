@@ -337,7 +337,7 @@ fn host_name(text: &str) -> Result<String, String> {
 
 /// Returns the system's hostname, or an error if it is not a valid Trunkline host name.
 fn system_host_name() -> Result<String, Error> {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let name = kernel::hostname();
     host_name(&name).map_err(|_| {
         setting("host_name", "the kernel", format!("{name:?} is not a valid host name; hint: set host_name"))
     })

@@ -351,6 +351,16 @@ fn serve(
     // The engine has read the previous copy in the runtime directory, so it can now be replaced.
     let _snapshots = stop_on_error(&engine, start_snapshots(config, local))?;
 
+    // This comes first, so that the DNS server's first update has Docker's containers.
+    let docker = match &config.docker_socket {
+        Some(socket) => {
+            let started = docker::start_names(Arc::clone(&engine), socket.clone(), &config.state_dir);
+            Some(stop_on_error(&engine, started)?)
+        }
+        None => None,
+    };
+    let (docker_names, docker_watcher) = docker.unzip();
+
     let (stop, stopping) = watch::channel(false);
     let source = dns_feed::Source {
         engine: Arc::clone(&engine),
@@ -360,15 +370,6 @@ fn serve(
     };
     let dns_feed = stop_on_error(&engine, dns_feed::start(runtime, dns_feed, source, stopping.clone()))
         .map_err(server_error("start the DNS update thread"))?;
-
-    let docker = match &config.docker_socket {
-        Some(socket) => {
-            let started = docker::start_names(Arc::clone(&engine), socket.clone(), &config.state_dir);
-            Some(stop_on_error(&engine, started)?)
-        }
-        None => None,
-    };
-    let (docker_names, docker_watcher) = docker.unzip();
 
     let mut gossip = None;
     let mut address_watch = None;

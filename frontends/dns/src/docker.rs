@@ -1,15 +1,15 @@
 //! Serves the queries that a Docker container sends to Docker's resolver, and that nftables redirects to this server.
 //!
-//! Docker gets the queries for its own names, and for public names if the container has `--dns` or only internal
-//! networks. If a policy restricts the container's upstream servers, Docker gets no queries at all.
+//! Docker gets the queries for containers that the directory may lack, and for public names if the container has
+//! `--dns` or only internal networks. If a policy restricts the container's upstream servers, Docker gets none at all.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use dns_core::{Client, Outcome, Overrides, Owner, Query, Reply, outcome};
+use dns_core::{Client, Outcome, Overrides, Owner, Query, Records, Reply, address_response, outcome};
 use model::dns::{DOCKER_RESOLVER, DnsEndpoint, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
 use rustix::fs::{AtFlags, statat};
 use rustix::net::{SendFlags, sendto};
@@ -32,7 +32,13 @@ const SILENT_OWNERSHIP_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long a container's first queries wait for its names, which Docker's API reveals only once it has started.
 const LISTING_TIMEOUT: Duration = Duration::from_millis(250);
 
-const LISTING_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The same for a short name on a LAN, for which Docker's resolver may choose another project's container.
+const LAN_LISTING_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a query waits for a container that is listed as stopped, but may have just started.
+const START_TIMEOUT: Duration = Duration::from_millis(500);
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What to do with a query unless the name is Docker's.
 enum Action {
@@ -106,30 +112,49 @@ impl Container {
 
     /// Decides how to respond to a query.
     pub(crate) fn respond(self: &Arc<Self>, service: &Arc<Service>, query: &Arc<Query>, from: SocketAddr) -> Response {
-        if self.redirects(service, |redirect| redirect.all) {
-            return service.respond(query, &self.listener, from.ip());
-        }
-
-        let deadline = *self.first_query.get_or_init(Instant::now) + LISTING_TIMEOUT;
-        if let (Owner::NotDocker, Action::Answer(answer)) = self.decide(service, query) {
-            return Response::Ready(Some(service.answer(answer)));
+        self.first_query.get_or_init(Instant::now);
+        match self.decide(service, query) {
+            (Owner::NotDocker, _) if self.redirects(service, |redirect| redirect.all) => {
+                return service.respond(query, &self.listener, from.ip());
+            }
+            (Owner::NotDocker, Action::Answer(answer)) => return Response::Ready(Some(service.answer(answer))),
+            (Owner::Directory(addresses), _) => return Response::Ready(answer(service, query, Some(addresses))),
+            _ => {}
         }
 
         let container = Arc::clone(self);
         let service = Arc::clone(service);
         let query = Arc::clone(query);
         Response::Pending(Box::pin(async move {
-            while Instant::now() < deadline && !container.is_listed(&service) {
-                sleep(LISTING_POLL_INTERVAL).await;
-            }
+            container.await_listing(&service, &query).await;
             container.resolve(&service, &query, from).await
         }))
     }
 
+    /// Gives the directory time to list the client, and the container that it asks for.
+    async fn await_listing(&self, service: &Service, query: &Query) {
+        let is_short = query.name().is_some_and(|name| !name.contains('.'));
+        let max_wait = if is_short && self.is_on_lan(service) { LAN_LISTING_TIMEOUT } else { LISTING_TIMEOUT };
+        let deadline = *self.first_query.get_or_init(Instant::now) + max_wait;
+        poll_until(deadline, || self.is_listed(service)).await;
+
+        if is_short {
+            poll_until(Instant::now() + START_TIMEOUT, || self.decide(service, query).0 != Owner::Absent).await;
+        }
+    }
+
     /// Responds to a query that may need Docker's resolver or an upstream server.
-    async fn resolve(&self, service: &Service, query: &Query, from: SocketAddr) -> Option<Vec<u8>> {
+    async fn resolve(&self, service: &Arc<Service>, query: &Arc<Query>, from: SocketAddr) -> Option<Vec<u8>> {
         let tcp = query.is_tcp();
         let action = match self.decide(service, query) {
+            (Owner::Directory(addresses), _) => return answer(service, query, Some(addresses)),
+            (Owner::Absent, _) => return answer(service, query, None),
+            _ if self.redirects(service, |redirect| redirect.all) => {
+                return match service.respond(query, &self.listener, from.ip()) {
+                    Response::Ready(response) => response,
+                    Response::Pending(response) => response.await,
+                };
+            }
             (Owner::Docker, _) | (_, Action::PassToDocker) => Action::PassToDocker,
             (Owner::Unknown, _) if self.docker_has_name(query).await => Action::PassToDocker,
             (_, action) => action,
@@ -150,12 +175,12 @@ impl Container {
         }
 
         let plan = Plan::new(vec![self.target(DOCKER_RESOLVER, tcp)], 1, &HostResolver::default());
-        let response = service.forward(&plan, &self.health, query, Overrides::default()).await?;
-        Some(service.docker.read().correct(self.sandbox(), query.name().unwrap_or_default(), response))
+        service.forward(&plan, &self.health, query, Overrides::default()).await
     }
 
     fn decide(&self, service: &Service, query: &Query) -> (Owner, Action) {
-        let action = match self.look_up(service, query) {
+        let (reply, records) = self.look_up(service, query).unzip();
+        let action = match reply {
             Some(Reply::Answer(answer)) => Action::Answer(answer),
             Some(Reply::Forward(overrides)) if self.forwards(service) => Action::Forward(overrides),
             None if self.forwards(service) => Action::Forward(Overrides::default()),
@@ -163,8 +188,16 @@ impl Container {
         };
 
         let name = query.name().unwrap_or_default();
-        let owner = service.docker.read().owner(self.sandbox(), name, matches!(action, Action::Answer(_)));
-        (owner, action)
+        match service.docker.read().owner(self.sandbox(), name, records.unwrap_or_default()) {
+            // An alias can be a public name, whose other records Docker gets from an upstream server.
+            Owner::Directory(_) if !query.asks_for_addresses() => (Owner::Docker, action),
+            owner => (owner, action),
+        }
+    }
+
+    fn is_on_lan(&self, service: &Service) -> bool {
+        let Some(id) = &self.listener.namespace else { return false };
+        service.table().inside(id).any(|endpoint| endpoint.mdns.is_some())
     }
 
     fn sandbox(&self) -> &str {
@@ -189,7 +222,7 @@ impl Container {
     }
 
     /// Looks for the name in Trunkline's records. Returns `None` if none of the container's networks has DNS.
-    fn look_up(&self, service: &Service, query: &Query) -> Option<Reply> {
+    fn look_up<'q>(&self, service: &Service, query: &'q Query) -> Option<(Reply, Records<'q>)> {
         let table = service.table();
         let DnsEndpoint { network, addresses, .. } = table
             .inside(self.listener.namespace.as_ref()?)
@@ -197,7 +230,8 @@ impl Container {
 
         // Docker decides whether a container on internal networks may resolve other names.
         let client = Client::Endpoint { network, address: *addresses.first()?, internal: false };
-        Some(dns_core::reply(&table, &service.domain, query, client))
+        let records = Records::of(&table, &service.domain, query.name().unwrap_or_default(), client);
+        Some((dns_core::reply(&table, &service.domain, query, client), records))
     }
 
     /// Returns the servers in the container's leases, which the host may be unable to reach.
@@ -242,5 +276,17 @@ impl Container {
 
     fn target(&self, address: SocketAddr, tcp: bool) -> Target {
         Target { address, tcp, relay: Some(Arc::clone(&self.relay)) }
+    }
+}
+
+fn answer(service: &Service, query: &Query, addresses: Option<Vec<IpAddr>>) -> Option<Vec<u8>> {
+    Some(service.answer(address_response(query, addresses)?))
+}
+
+/// Waits for `condition`. The interval grows, so that many waiting queries do not keep the server busy.
+async fn poll_until(deadline: Instant, condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while Instant::now() < deadline && !condition() {
+        sleep(MIN_POLL_INTERVAL.max(started.elapsed() / 4)).await;
     }
 }

@@ -68,3 +68,8 @@ pub mod raw {
         pub use crate::rtnl::routes::add as new_route;
     }
 }
+
+/// Returns the system's current hostname (uname(2)).
+pub fn hostname() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}

@@ -85,6 +85,10 @@ impl Holders {
         for (label, mut candidates) in wanted {
             // The owners on other hosts compete through probes.
             candidates.retain(|_, group| group.iter().any(|endpoint| endpoint.local.is_some()));
+            // Root's containers take a name from those of other users.
+            if candidates.values().flatten().any(|endpoint| !endpoint.rootless) {
+                candidates.retain(|_, group| group.iter().any(|endpoint| !endpoint.rootless));
+            }
             if let Some(claim) = self.choose(label, &candidates, now) {
                 claims.insert(label.to_owned(), claim);
             }
@@ -126,14 +130,14 @@ impl Holders {
     }
 }
 
-/// Orders the owners that want a free name: root's containers before those of other users, and then by age.
-fn seniority(group: &[&DnsEndpoint]) -> Option<(bool, u64)> {
-    group.iter().filter_map(|endpoint| Some((endpoint.rootless, endpoint.mdns.as_ref()?.created.0))).min()
+/// Orders the owners that want a free name by age.
+fn seniority(group: &[&DnsEndpoint]) -> Option<u64> {
+    group.iter().filter_map(|endpoint| Some(endpoint.mdns.as_ref()?.created.0)).min()
 }
 
 fn claim_of(group: &[&DnsEndpoint]) -> Option<Claim> {
     let local = || group.iter().filter(|endpoint| endpoint.local.is_some());
-    let sender = Sender::of(local().min_by_key(|endpoint| (endpoint.availability, &endpoint.id))?);
+    let sender = Sender::answering_for(local().min_by_key(|endpoint| (endpoint.availability, &endpoint.id))?);
 
     // As with other names, health only selects among replicas.
     let best = group.iter().map(|endpoint| endpoint.availability).min()?;

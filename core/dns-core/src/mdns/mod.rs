@@ -9,17 +9,12 @@ mod name;
 mod outbox;
 mod responder;
 
-use std::net::IpAddr;
-
 pub use cache::Resolution;
-use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{DNSClass, RecordType};
 pub use outbox::Sender;
 pub use responder::Responder;
 
 use crate::Query;
-use crate::message::answers;
-use crate::scope::Lookup;
 
 /// The question of a unicast query that multicast DNS can answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,12 +36,6 @@ impl LocalQuestion {
         }
         Some(Self { label: label.to_owned(), is_ipv6: kind == RecordType::AAAA })
     }
-}
-
-/// Encodes the response to a unicast `query` for a name that has `addresses`, or that does not exist if it is `None`.
-pub fn unicast_response(query: &Query, addresses: Option<Vec<IpAddr>>) -> Option<Vec<u8>> {
-    let Some(addresses) = addresses else { return query.encode_response(ResponseCode::NXDomain, Vec::new()) };
-    query.encode_response(ResponseCode::NoError, answers(&query.question, Lookup::Addresses(addresses)))
 }
 
 /// Encodes a one-shot query for the addresses of `label`, to which a responder replies by unicast.

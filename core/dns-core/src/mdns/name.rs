@@ -64,6 +64,8 @@ pub(super) struct Name {
     published: BTreeSet<IpAddr>,
     /// An address of the device that has the name.
     pub(super) rival: Option<IpAddr>,
+    /// An address of another container that answers for the name, and when clients forget its latest answer.
+    pub(super) impostor: Option<(IpAddr, Duration)>,
     /// Whether the container publishes the name too, with other addresses.
     has_responder: bool,
 }
@@ -78,6 +80,7 @@ impl Name {
             multicasts: Default::default(),
             published: BTreeSet::new(),
             rival: None,
+            impostor: None,
             has_responder: false,
         }
     }
@@ -90,7 +93,10 @@ impl Name {
     pub(super) fn due(&self) -> Option<Duration> {
         match self.state {
             State::Probing(_) => Some(self.next_probe),
-            State::Held => self.multicasts.iter().filter_map(|multicasts| multicasts.due).min(),
+            State::Held => {
+                let multicasts = self.multicasts.iter().filter_map(|multicasts| multicasts.due);
+                multicasts.chain(self.impostor.map(|(_, expiry)| expiry)).min()
+            }
         }
     }
 
@@ -142,6 +148,9 @@ impl Name {
             State::Held => {}
         }
 
+        if self.impostor.is_some_and(|(_, expiry)| expiry <= now) {
+            self.impostor = None;
+        }
         for family in 0..self.multicasts.len() {
             if self.multicasts[family].due.is_some_and(|due| due <= now) {
                 self.multicast(family, now, outbox);
@@ -261,6 +270,22 @@ impl Name {
         // A goodbye from the container's previous host would remove records that are still true (section 6.6).
         if self.is_held() && records.iter().any(|(address, ttl)| *ttl == 0 && self.claim.addresses.contains(address)) {
             self.multicasts[usize::from(frame.source.is_ipv6())].schedule(now, MULTICAST_INTERVAL);
+        }
+    }
+
+    /// Handles the records that another container, which has the address `sender`, sends for the name.
+    pub(super) fn defend(&mut self, records: &BTreeMap<IpAddr, u32>, sender: IpAddr, now: Duration) {
+        // A reflector repeats the true records.
+        let is_true = |(address, ttl): (&IpAddr, &u32)| (*ttl > 0) == self.claim.members.contains(address);
+        if !self.is_held() || records.iter().all(is_true) {
+            return;
+        }
+
+        self.impostor = Some((sender, now + Duration::from_secs(TTL.into())));
+        // Clients flush only the records that are more than a second old (section 10.2).
+        for multicasts in &mut self.multicasts {
+            multicasts.announcements = ANNOUNCEMENTS + 1;
+            multicasts.schedule(now, MULTICAST_INTERVAL);
         }
     }
 

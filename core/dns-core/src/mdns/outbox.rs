@@ -36,6 +36,14 @@ impl Sender {
         let ipv6 = endpoint.addresses.iter().copied().find(IpAddr::is_ipv6);
         Self { mac, addresses: [ipv4, ipv6] }
     }
+
+    /// Returns the addresses from which to answer for a local endpoint. Android asks over IPv6 first, even on a LAN
+    /// without a prefix, and waits two seconds for a response.
+    pub(super) fn answering_for(endpoint: &DnsEndpoint) -> Self {
+        let Self { mac, addresses: [ipv4, ipv6] } = Self::of(endpoint);
+        let link_local = endpoint.mdns.as_ref().and_then(|mdns| mdns.link_local);
+        Self { mac, addresses: [ipv4, ipv6.or(link_local)] }
+    }
 }
 
 /// The frames that have yet to be sent.

@@ -11,7 +11,7 @@ use model::mdns::{MdnsStatus, PORT};
 use packet::UdpFrame;
 
 use super::cache::Cache;
-use super::claims::Holders;
+use super::claims::{Claim, Holders};
 use super::message::{self, Received};
 use super::name::{Name, PROBE_INTERVAL};
 use super::outbox::{GROUPS, Outbox};
@@ -51,7 +51,7 @@ impl Responder {
         }
     }
 
-    /// Returns the owner of each label that several projects on this host want. It should survive a reboot.
+    /// Returns the owner of each label that several services on this host want. It should survive a reboot.
     pub fn owners(&self) -> BTreeMap<String, String> {
         self.holders.contested()
     }
@@ -155,6 +155,10 @@ impl Responder {
         let is_on_link = self.is_on_link(frame);
         for (label, records) in &received.answers {
             if let Some(name) = self.names.get_mut(label) {
+                if let Some(sender) = impostor(&self.endpoints, frame, records, label, &name.claim) {
+                    name.defend(records, sender, now);
+                    continue;
+                }
                 name.on_response(records, frame, now, &mut self.outbox);
             }
             if is_on_link {
@@ -166,7 +170,11 @@ impl Responder {
     fn on_query(&mut self, frame: &UdpFrame<'_>, received: &Received, now: Duration) {
         let mut handled = BTreeSet::new();
         for (label, records) in &received.proposed {
-            if let Some(name) = self.names.get_mut(label) {
+            // An impostor's probe is answered like any question, which makes its responder choose another name.
+            if let Some(name) = self.names.get_mut(label)
+                && (received.is_from_trunkline()
+                    || impostor(&self.endpoints, frame, records, label, &name.claim).is_none())
+            {
                 let needs_answer = name.on_probe(records, (frame, received), now, &mut self.outbox);
                 if !needs_answer {
                     handled.insert(label);
@@ -265,10 +273,44 @@ impl Responder {
                 status.conflicts.push((wanted.label.clone(), holder));
             } else if is_member && name.is_held() {
                 status.held.push(wanted.label.clone());
+                if let Some((impostor, _)) = name.impostor {
+                    status.conflicts.push((wanted.label.clone(), impostor));
+                }
             }
         }
         status
     }
+}
+
+/// Returns an address of the container that sent `records`, if it has no right to `label`. Only devices and other hosts
+/// can take a name, and any container can send these messages, even without a capability.
+fn impostor(
+    endpoints: &[DnsEndpoint],
+    frame: &UdpFrame<'_>,
+    records: &BTreeMap<IpAddr, u32>,
+    label: &str,
+    claim: &Claim,
+) -> Option<IpAddr> {
+    // Only the records reveal the origin of a reflected message, or of one from an ipvlan link-local address.
+    let is_target = |endpoint: &&DnsEndpoint| endpoint.addresses.iter().any(|address| records.contains_key(address));
+    let sender = endpoints.iter().find(|endpoint| is_sender(endpoint, frame));
+    let sender = sender.or_else(|| endpoints.iter().find(is_target))?;
+    let names = &sender.mdns.as_ref()?.names;
+    let has_right = if sender.local.is_some() {
+        claim.endpoints.contains(&sender.id)
+    } else {
+        // Its host sends from its addresses, and may know its names before this host does.
+        names.is_empty() || names.iter().any(|name| name.label == label)
+    };
+    if has_right { None } else { sender.addresses.first().copied() }
+}
+
+fn is_sender(endpoint: &DnsEndpoint, frame: &UdpFrame<'_>) -> bool {
+    if let Some(mac) = endpoint.mdns.as_ref().and_then(|mdns| mdns.mac) {
+        return mac == frame.source_mac;
+    }
+    let unpublished = endpoint.local.iter().flat_map(|local| &local.sources);
+    endpoint.addresses.iter().chain(unpublished).any(|address| *address == frame.source.ip())
 }
 
 /// Returns a random wait before the first probe, which keeps hosts that boot together apart (section 8.1).

@@ -23,6 +23,8 @@ pub(crate) fn endpoint(number: u8, label: &str, owner: &str) -> DnsEndpoint {
     let mdns = MdnsEndpoint {
         names: vec![MdnsName { label: label.into(), owner: owner.into() }],
         mac: Some(MacAddr([2, 0, 0, 0, 0, number])),
+        link_local: None,
+        held: Vec::new(),
         subnets: vec!["10.0.0.0/24".parse().unwrap()],
         created: Timestamp(number.into()),
     };
@@ -107,10 +109,19 @@ impl Host {
     }
 
     pub(crate) fn receive(&mut self, from: &str, message: &Message) {
+        self.receive_frame(MacAddr([2, 0, 0, 0, 1, 1]), from, message);
+    }
+
+    /// Receives a message from a program in the [`endpoint`] with `number`.
+    pub(crate) fn receive_from_container(&mut self, number: u8, message: &Message) {
+        self.receive_frame(MacAddr([2, 0, 0, 0, 0, number]), &format!("{}:{PORT}", ip(number)), message);
+    }
+
+    fn receive_frame(&mut self, source_mac: MacAddr, from: &str, message: &Message) {
         let source: SocketAddr = from.parse().unwrap();
         let group: IpAddr = if source.is_ipv4() { GROUP_IPV4.into() } else { GROUP_IPV6.into() };
         let frame = UdpFrame {
-            source_mac: MacAddr([2, 0, 0, 0, 1, 1]),
+            source_mac,
             destination_mac: packet::multicast_mac(group),
             source,
             destination: (group, PORT).into(),

@@ -203,3 +203,45 @@ fn project_keeps_a_contested_name_through_a_restart_and_a_reboot() {
     host.run(12_000);
     assert_eq!((host.web(), host.responder.owners()), (Some(vec![ip(3)]), BTreeMap::new()));
 }
+
+#[test]
+fn container_cannot_take_the_name_of_another() {
+    let remote = model::dns::DnsEndpoint { local: None, ..endpoint(4, "far", "c") };
+    let endpoints = [endpoint(1, "web", "a"), endpoint(2, "web", "b"), endpoint(3, "evil", "b"), remote];
+    for number in [2, 3, 4] {
+        for message in [probe("web", ip(number)), response("web", ip(number), 120)] {
+            let mut host = Host::holding(&endpoints);
+            host.receive_from_container(number, &message);
+            assert_eq!(host.run(5000)[0].records(), [(ip(1), 120)]);
+            assert_eq!(host.web(), Some(vec![ip(1)]));
+            assert_eq!(host.responder.statuses()[0].conflicts.len(), message.answers.len());
+
+            host.run(120_000);
+            assert_eq!(host.responder.statuses()[0].conflicts, []);
+        }
+    }
+}
+
+#[test]
+fn root_takes_a_name_from_another_user() {
+    let users = model::dns::DnsEndpoint { rootless: true, ..endpoint(1, "web", "user") };
+    let mut host = Host::holding(std::slice::from_ref(&users));
+    host.set(&[users, endpoint(2, "web", "root")]);
+    host.run(2000);
+    assert_eq!(host.web(), Some(vec![ip(2)]));
+}
+
+#[test]
+fn queries_over_ipv6_are_answered_without_a_prefix() {
+    let mut web = endpoint(1, "web", "a");
+    web.mdns.as_mut().unwrap().link_local = Some("fe80::1".parse().unwrap());
+    let mut host = Host::holding(&[web]);
+    for (client, destination, ttl) in
+        [("[fe80::9]:4000", "[fe80::9]:4000", 10), ("[fe80::9]:5353", "[ff02::fb]:5353", 120)]
+    {
+        host.receive(client, &query("web", 1));
+        let sent = host.run(1000);
+        assert_eq!(sent[0].to, destination);
+        assert_eq!(sent[0].records(), [(ip(1), ttl)]);
+    }
+}

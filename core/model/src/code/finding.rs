@@ -389,7 +389,7 @@ finding_codes! {
             "Run the command in the hint, and remove that interface from the host's configuration.",
             severity: Warning;
         MdnsNameConflict = "mdns_name_conflict",
-            "A device or another project has a container's `.local` name.",
+            "The host, a device or another service answers for a container's `.local` name.",
             "Give the container another hostname or alias. It gets the name as soon as that is free.",
             severity: Warning;
         OptionIgnored = "option_ignored",

@@ -32,7 +32,7 @@ const OFF_LINK: [u8; 4] = [203, 0, 113, 9];
 fn endpoint() -> DnsEndpoint {
     let names = vec![MdnsName { label: "web".into(), owner: "shop".into() }];
     let subnets = "10.0.0.0/24".parse().into_iter().collect();
-    let mdns = MdnsEndpoint { names, mac: None, subnets, created: Timestamp(0) };
+    let mdns = MdnsEndpoint { names, mac: None, link_local: None, held: Vec::new(), subnets, created: Timestamp(0) };
     let remote = DnsEndpoint::new(EndpointId::from_entropy([1; 32]), "web".into(), "lan".into(), ADDRESSES.into());
     DnsEndpoint { mdns: Some(mdns), local: Some(LocalDnsEndpoint::default()), ..remote }
 }

@@ -26,7 +26,7 @@ use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::identity::Identity;
 use crate::managers::dhcp::lease::{HeldLease, MAX_SLEEP};
 use crate::managers::dhcp::request::{Acquired, Acquisition};
-use crate::managers::dhcp::{DhcpManager, client, identity, kept, release, routes, saved_leases, subnet};
+use crate::managers::dhcp::{DhcpManager, client, hostname, identity, kept, release, routes, saved_leases, subnet};
 
 /// Maximum number of leases to request when the offered addresses turn out to be in use.
 const MAX_ATTEMPTS: usize = 3;
@@ -116,7 +116,7 @@ impl DhcpManager {
             Some(held) => Identity { client: held.lease.client.id, previous_address: None },
             None => self.identity(cx, &network, &name, request, attachment),
         };
-        let client = lease_client(&network, &parent, &name, identity.client, request, attachment)?;
+        let client = lease_client(cx, &network, &parent, &name, identity.client, request, attachment)?;
         if advance.is_none() {
             self.make_way(cx, &network, request, client.id, identity.previous_address);
         }
@@ -251,6 +251,7 @@ impl DhcpManager {
 
 /// Describes the client with the identifier `id`, for a new endpoint called `name`.
 fn lease_client(
+    cx: &Context,
     network: &Network,
     parent: &LinkInfo,
     name: &str,
@@ -259,10 +260,8 @@ fn lease_client(
     attachment: &Attachment,
 ) -> Result<LeaseClient, Error> {
     let mac = mac_on_lan(network.name.as_str(), network.settings.driver, id, parent)?;
-    let mut hostname = client::hostname_of(&request.container);
-    if hostname.is_none() && identity::is_named(request, attachment) {
-        hostname = Some(name.to_owned());
-    }
+    let fallback = identity::is_named(request, attachment).then_some(name);
+    let hostname = hostname::at_start(cx, network, &request.container, id, fallback);
     Ok(LeaseClient { mac, id, hostname, vendor_class: client::vendor_class(network, &request.options) })
 }
 

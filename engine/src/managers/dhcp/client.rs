@@ -6,9 +6,7 @@ use std::time::{Duration, Instant};
 
 use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
-use model::{
-    Container, EndpointId, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass,
-};
+use model::{EndpointId, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass};
 
 use crate::Error;
 use crate::context::events::EventKind;
@@ -19,31 +17,6 @@ use crate::diagnosis::{findings, mac_filter};
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time to wait for an offer. dnsmasq takes three seconds to make one.
 pub(super) const DISCOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The length of the hostname that Docker and Podman derive from a container's ID.
-const SHORT_ID_LEN: usize = 12;
-
-/// Returns the name to register with the DHCP server: the container's hostname if the user chose one, else its name.
-///
-/// A rootless container's name starts with its user's, so that it cannot take another in the server's DNS zone.
-pub(super) fn hostname_of(container: &Container) -> Option<String> {
-    // The server appends its own domain.
-    let hostname = container.hostname.as_ref().and_then(|hostname| hostname.as_str().split('.').next());
-    let name = match hostname {
-        Some(hostname) if !is_generated_hostname(hostname) => hostname,
-        _ => container.name.as_ref()?.as_str(),
-    };
-
-    if container.rootless
-        && let Some(user) = &container.namespace
-    {
-        return Some(format!("{user}-{name}"));
-    }
-    Some(name.to_owned())
-}
-
-fn is_generated_hostname(name: &str) -> bool {
-    name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
 
 /// Returns the vendor class of an endpoint that has `options`.
 pub(super) fn vendor_class(network: &Network, options: &EndpointOptions) -> Option<VendorClass> {
@@ -185,24 +158,4 @@ pub(super) fn silence_problem(cx: &Context, lan: &LanInterface, gateway: Option<
         )
     };
     problem(FindingCode::DhcpServerUnreachable, hint)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hostname_is_preferred_unless_runtime_generated_it() {
-        for (hostname, name, expected) in [
-            ("pihole", "dns-1", Some("pihole")),
-            ("wiki.example.net", "web", Some("wiki")),
-            ("341ca2933b89", "web", Some("web")),
-            ("", "web", Some("web")),
-            ("341ca2933b89", "", None),
-        ] {
-            let container =
-                Container { hostname: Container::field(hostname), name: Container::field(name), ..Default::default() };
-            assert_eq!(hostname_of(&container).as_deref(), expected);
-        }
-    }
 }

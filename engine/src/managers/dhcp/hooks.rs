@@ -126,7 +126,7 @@ impl Manager for DhcpManager {
 
     fn describe_endpoint(&self, view: &mut EndpointView) {
         let endpoints = self.endpoints.lock();
-        let Some(DynamicAddresses { lease, lease6 }) = endpoints.get(&view.id) else { return };
+        let Some(DynamicAddresses { lease, lease6, .. }) = endpoints.get(&view.id) else { return };
         view.lease = lease.as_ref().map(|held| held.lease.clone());
         view.lease6 = lease6.as_ref().map(|held| held.lease.clone());
 
@@ -140,6 +140,13 @@ impl Manager for DhcpManager {
 }
 
 impl Leases for DhcpManager {
+    fn set_local_name(&self, cx: &Context, endpoint: &EndpointId, label: &str) {
+        let previous = self.endpoints.lock().entry(endpoint.clone()).or_default().local_name.replace(label.to_owned());
+        if previous.as_deref() != Some(label) {
+            cx.threads.signal.wake();
+        }
+    }
+
     fn dns_of(&self, endpoint: &Endpoint) -> Option<LeasedDns> {
         if let Some(HeldLease { lease, .. }) = self.lease(&endpoint.id) {
             return Some(LeasedDns { subnet: lease.address.trunc(), servers: lease.dns, search: lease.search });

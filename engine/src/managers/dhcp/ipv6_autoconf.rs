@@ -21,7 +21,7 @@ use crate::interfaces::{lan, namespaces};
 use crate::managers::dhcp::lease::MAX_SLEEP;
 use crate::managers::dhcp::lease_keys::LEASES6;
 use crate::managers::dhcp::lease6::HeldLease6;
-use crate::managers::dhcp::{DhcpManager, client, lease_keys};
+use crate::managers::dhcp::{DhcpManager, client, hostname, lease_keys};
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -112,7 +112,7 @@ impl DhcpManager {
         link: &ObservedLink,
         held: Option<HeldLease6>,
     ) -> Result<bool, Error> {
-        let Some(client) = self.client6(endpoint, link) else { return Ok(true) };
+        let Some(client) = self.client6(cx, network, endpoint, link) else { return Ok(true) };
         let goal = match &held {
             // Docker before 29 reveals a container's hostname only after it has started.
             Some(held) if !held.is_due(system::now()) && held.lease.client.hostname == client.hostname => {
@@ -215,12 +215,19 @@ impl DhcpManager {
     }
 
     /// Returns the endpoint's DHCPv6 client identity, reusing that of its IPv4 lease if it has one.
-    fn client6(&self, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
+    fn client6(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        link: &ObservedLink,
+    ) -> Option<LeaseClient> {
         let known = self.lease(&endpoint.id).map(|held| held.lease.client);
         // The daemon sends from this address, so a container must not get to choose it.
         let mac = endpoint.ep_iface.mac.or(link.info.mac)?;
         let known = known.unwrap_or_else(|| LeaseClient::new(mac, mac));
-        let hostname = client::hostname_of(&endpoint.container).or(known.hostname);
+        let local_name = self.endpoints.lock().get(&endpoint.id).and_then(|known| known.local_name.clone());
+        let hostname = hostname::of_running(cx, network, endpoint, local_name).or(known.hostname);
         Some(LeaseClient { mac, hostname, ..known })
     }
 

@@ -6,6 +6,7 @@ mod client;
 mod confine;
 mod confirmation;
 mod hooks;
+mod hostname;
 mod identity;
 mod ipv6_autoconf;
 mod kept;
@@ -77,6 +78,8 @@ pub(crate) struct DhcpManager {
 
 #[derive(Default)]
 struct DynamicAddresses {
+    /// The name in `.local` that the servers should have too.
+    local_name: Option<String>,
     lease: Option<HeldLease>,
     lease6: Option<HeldLease6>,
 }

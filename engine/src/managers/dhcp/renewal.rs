@@ -18,7 +18,9 @@ use crate::interfaces::lan;
 use crate::managers::board::test_names;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::lease_keys::LEASES;
-use crate::managers::dhcp::{DhcpManager, client, lease_keys, renewal_request, renumber, routes, saved_leases};
+use crate::managers::dhcp::{
+    DhcpManager, client, hostname, lease_keys, renewal_request, renumber, routes, saved_leases,
+};
 use crate::registry::Registry;
 use crate::schema::access;
 use crate::{Error, schema};
@@ -116,7 +118,9 @@ impl DhcpManager {
         let registry = cx.registry.lock();
         for (id, addresses) in &mut *self.endpoints.lock() {
             let Some(held) = &mut addresses.lease else { continue };
-            let name = registry.endpoints.get(id).and_then(|endpoint| client::hostname_of(&endpoint.container));
+            let Some(endpoint) = registry.endpoints.get(id) else { continue };
+            let Some(network) = registry.networks.get(&endpoint.network) else { continue };
+            let name = hostname::of_running(cx, network, endpoint, addresses.local_name.clone());
             if name.is_some() && name != held.hostname {
                 held.hostname = name;
                 held.next = Some(system::now());

@@ -37,7 +37,7 @@ impl DnsManager {
     }
 
     pub(crate) fn docker_container(&self, sandbox: &str) -> Option<DockerContainer> {
-        self.directory.lock().values().find(|container| container.sandbox == sandbox).cloned()
+        self.directory.lock().values().find(|container| container.sandbox.as_deref() == Some(sandbox)).cloned()
     }
 
     /// Returns the ID of the container that has the local endpoint `id`, if a DHCP server can move it.

@@ -120,6 +120,8 @@ mod tests {
     struct NoLeases;
 
     impl crate::managers::dns::Leases for NoLeases {
+        fn set_local_name(&self, _cx: &Context, _endpoint: &EndpointId, _label: &str) {}
+
         fn dns_of(&self, _endpoint: &Endpoint) -> Option<crate::managers::dns::LeasedDns> {
             None
         }

@@ -1,9 +1,9 @@
 //! Tells the DNS server which `.local` names endpoints should have, and reports which ones they got.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
-use model::mdns::{self, MdnsEndpoint, MdnsStatus, SUFFIX};
+use model::mdns::{self, MdnsEndpoint, MdnsName, MdnsStatus, SUFFIX};
 use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode, Network};
 
@@ -21,28 +21,81 @@ pub(super) fn is_enabled(registry: &Registry, network: &Network) -> bool {
     network.settings.mdns && !is_internal(network) && trust::is_accepted(registry, network)
 }
 
-/// Describes an endpoint that has `addresses` to the DNS server's responder.
-pub(super) fn record(endpoint: &Endpoint, addresses: &[IpAddr]) -> MdnsEndpoint {
-    let assigned = endpoint.ep_iface.addresses();
-    let ipv6 = addresses.iter().filter(|address| address.is_ipv6());
-    let advertised = ipv6.filter_map(|address| IpNet::new(*address, SLAAC_PREFIX_LEN).ok());
-    let subnets = assigned.chain(advertised).map(|address| address.trunc()).collect();
-    MdnsEndpoint { names: mdns::names(endpoint), mac: endpoint.ep_iface.mac, subnets, created: endpoint.created }
+/// Returns the names to publish for an endpoint. The host's is never one of them, even if nothing defends it.
+fn permitted_names(cx: &Context, endpoint: &Endpoint) -> Vec<MdnsName> {
+    let mut names = mdns::names(endpoint);
+    names.retain(|name| !cx.this_host.is_called(&name.label));
+    names
+}
+
+/// Returns a link-local address that no other device uses. Nothing is ever sent to it, so it need not be assigned.
+fn link_local(endpoint: &Endpoint) -> Option<IpAddr> {
+    if let Some(mac) = endpoint.ep_iface.mac {
+        return Some(plan::overlay::link_local(mac));
+    }
+    let prefix = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0);
+    Some((prefix | endpoint.ep_iface.addr?.addr().to_ipv6_compatible()).into())
+}
+
+/// Selects the name for the router among the `wanted` ones: the hostname, or else the first that the endpoint holds.
+/// Returns `None` while a better one is being probed.
+fn name_for_router<'a>(endpoint: &Endpoint, wanted: &'a [String], status: &MdnsStatus) -> Option<&'a String> {
+    let hostname = hostname_label(endpoint);
+    let preferred = wanted.iter().filter(|label| Some(*label) == hostname.as_ref());
+    for label in preferred.chain(wanted) {
+        if status.held.contains(label) {
+            return Some(label);
+        }
+        if status.conflicts.iter().all(|(taken, _)| taken != label) {
+            return None;
+        }
+    }
+    None
+}
+
+fn hostname_label(endpoint: &Endpoint) -> Option<String> {
+    mdns::label_of(endpoint.container.hostname.as_ref()?.as_str())
 }
 
 impl DnsManager {
+    /// Describes an endpoint that has `addresses` to the DNS server's responder.
+    pub(super) fn mdns_record(&self, cx: &Context, endpoint: &Endpoint, addresses: &[IpAddr]) -> MdnsEndpoint {
+        let assigned = endpoint.ep_iface.addresses();
+        let ipv6 = addresses.iter().filter(|address| address.is_ipv6());
+        let advertised = ipv6.filter_map(|address| IpNet::new(*address, SLAAC_PREFIX_LEN).ok());
+        MdnsEndpoint {
+            names: permitted_names(cx, endpoint),
+            mac: endpoint.ep_iface.mac,
+            link_local: link_local(endpoint),
+            held: self.mdns.lock().get(&endpoint.id).map(|status| status.held.clone()).unwrap_or_default(),
+            subnets: assigned.chain(advertised).map(|address| address.trunc()).collect(),
+            created: endpoint.created,
+        }
+    }
+
     /// Records the DNS server's report on an endpoint, without any names that the endpoint did not ask for.
     pub(super) fn set_mdns_status(&self, cx: &Context, mut status: MdnsStatus) {
         let registry = cx.registry.lock();
         let Some(endpoint) = registry.endpoints.get(&status.endpoint) else { return };
-        if !registry.networks.get(&endpoint.network).is_some_and(|network| is_enabled(&registry, network)) {
+        let Some(network) = registry.networks.get(&endpoint.network) else { return };
+        if !is_enabled(&registry, network) {
             return;
         }
 
-        let wanted: Vec<String> = mdns::names(endpoint).into_iter().map(|name| name.label).collect();
+        let wanted: Vec<String> = permitted_names(cx, endpoint).into_iter().map(|name| name.label).collect();
         status.held.retain(|label| wanted.contains(label));
         status.conflicts.retain(|(label, _)| wanted.contains(label));
-        self.mdns.lock().insert(status.endpoint.clone(), status);
+        if network.settings.dhcp
+            && let Some(name) = name_for_router(endpoint, &wanted, &status)
+        {
+            self.leases.set_local_name(cx, &endpoint.id, name);
+        }
+
+        let held = status.held.clone();
+        let previous = self.mdns.lock().insert(endpoint.id.clone(), status);
+        if previous.map(|previous| previous.held).unwrap_or_default() != held {
+            registry.endpoints.republish(&endpoint.id);
+        }
     }
 
     /// Returns the `.local` names that an endpoint holds.
@@ -51,7 +104,7 @@ impl DnsManager {
         statuses.get(id).into_iter().flat_map(|status| &status.held).map(|label| format!("{label}{SUFFIX}")).collect()
     }
 
-    /// Reports the names that devices or other projects hold.
+    /// Reports the names that the host, devices or other services hold or answer for.
     pub(crate) fn mdns_conflicts(&self, cx: &Context) -> Vec<Finding> {
         let statuses: Vec<MdnsStatus> = self.mdns.lock().values().cloned().collect();
         let registry = cx.registry.lock();
@@ -59,24 +112,60 @@ impl DnsManager {
         let mut found = Vec::new();
         for status in &statuses {
             let Some(endpoint) = registry.endpoints.get(&status.endpoint) else { continue };
+            let mut problems = Vec::from_iter(conflict_with_host(cx, endpoint, status));
             for (label, address) in &status.conflicts {
-                let container = container_at(&registry, endpoint, *address);
-                // Many projects have a service called `web` or `db`, so another name settles the matter.
-                if container.is_some() && mdns::is_service(endpoint, label) && holds_chosen_name(endpoint, status) {
-                    continue;
-                }
-
-                let holder =
-                    container.map_or_else(|| format!("the device at {address}"), |name| format!("container {name}"));
-                let problem = format!(
-                    "{label}{SUFFIX} belongs to {holder}, so this container does not have that name; hint: give it \
-                     a name of its own with a hostname, a network alias or another service name"
-                );
+                problems.extend(conflict(&registry, endpoint, status, label, *address));
+            }
+            for problem in problems {
                 found.push(findings::endpoint_finding(FindingCode::MdnsNameConflict, endpoint, problem));
             }
         }
         found
     }
+}
+
+/// Describes the conflict with `address` about one of the endpoint's names, unless it is harmless.
+fn conflict(
+    registry: &Registry,
+    endpoint: &Endpoint,
+    status: &MdnsStatus,
+    label: &str,
+    address: IpAddr,
+) -> Option<String> {
+    let container = container_at(registry, endpoint, address);
+    if status.held.iter().any(|held| held == label) {
+        return Some(format!(
+            "container {} also answers for {label}{SUFFIX}, so devices may connect to it instead; hint: stop that \
+             container, or give its mDNS responder another name",
+            container?
+        ));
+    }
+
+    match container {
+        // Many projects have a service called `web` or `db`, so another name settles the matter.
+        Some(_) if mdns::is_service(endpoint, label) && holds_chosen_name(endpoint, status) => None,
+        Some(name) => Some(name_is_taken(label, &format!("container {name}"))),
+        None => Some(name_is_taken(label, &format!("the device at {address}"))),
+    }
+}
+
+/// Describes an endpoint that asks for the host's name, unless it is known by another.
+fn conflict_with_host(cx: &Context, endpoint: &Endpoint, status: &MdnsStatus) -> Option<String> {
+    let label = mdns::names(endpoint).into_iter().map(|name| name.label).find(|label| cx.this_host.is_called(label))?;
+    // Monitoring programs get the host's name only in order to display it.
+    let is_only_hostname = hostname_label(endpoint).as_ref() == Some(&label)
+        && endpoint.aliases.iter().all(|alias| !alias.as_str().eq_ignore_ascii_case(&label));
+    if is_only_hostname || holds_chosen_name(endpoint, status) {
+        return None;
+    }
+    Some(name_is_taken(&label, "this host"))
+}
+
+fn name_is_taken(label: &str, holder: &str) -> String {
+    format!(
+        "{label}{SUFFIX} belongs to {holder}, so this container does not have that name; hint: give it a name of its \
+         own with a hostname, a network alias or another service name"
+    )
 }
 
 /// Returns the name of the container that has `address` on the network of `neighbor`.

@@ -25,6 +25,8 @@ use model::mdns::MdnsStatus;
 use model::{Endpoint, EndpointId, HostId, Network};
 use parking_lot::{Condvar, Mutex};
 
+use crate::context::Context;
+
 /// The longest time for which an attach waits for the DNS server.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -45,6 +47,9 @@ pub(crate) struct LeasedDns {
 pub(crate) trait Leases: Send + Sync {
     /// Returns the DNS settings in the endpoint's lease or, if it has a static address, in the LAN's latest one.
     fn dns_of(&self, endpoint: &Endpoint) -> Option<LeasedDns>;
+
+    /// Makes the endpoint's DHCP servers learn a `label` that it holds in `.local`.
+    fn set_local_name(&self, cx: &Context, endpoint: &EndpointId, label: &str);
 
     /// Returns the address from the endpoint's DHCPv6 lease.
     fn address6_of(&self, endpoint: &EndpointId) -> Option<Ipv6Addr>;

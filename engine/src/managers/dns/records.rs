@@ -7,6 +7,7 @@ use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{Container, Endpoint, Name, Network, Runtime};
 
 use crate::cluster::sync::trust;
+use crate::context::Context;
 use crate::interfaces::namespaces;
 use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
 use crate::registry::Registry;
@@ -15,6 +16,7 @@ impl DnsManager {
     /// Returns the record of an endpoint, or `None` if its network is unknown. It may also query from `sources`.
     pub(super) fn endpoint_record(
         &self,
+        cx: &Context,
         registry: &Registry,
         endpoint: &Endpoint,
         mut sources: Vec<IpAddr>,
@@ -27,7 +29,7 @@ impl DnsManager {
 
         let addresses = endpoint.ips(network);
 
-        let mdns = if mdns::is_enabled(registry, network) { Some(mdns::record(endpoint, &addresses)) } else { None };
+        let mdns = mdns::is_enabled(registry, network).then(|| self.mdns_record(cx, endpoint, &addresses));
         let availability = self.availability(endpoint);
         let is_local = registry.endpoints.contains_key(&endpoint.id);
         let sandbox = if is_local && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
@@ -43,6 +45,7 @@ impl DnsManager {
             aliases: aliases(endpoint),
             namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
             rootless: endpoint.container.rootless,
+            project: endpoint.options.labels.project().map(str::to_owned),
             network: network.name.to_string(),
             addresses,
             availability,
@@ -88,6 +91,7 @@ impl DnsManager {
 fn aliases(endpoint: &Endpoint) -> Vec<String> {
     let mut aliases: Vec<String> = endpoint.aliases.iter().map(Name::to_string).collect();
     if let Some(hostname) = &endpoint.container.hostname
+        && !endpoint.options.labels.is_one_off()
         && *hostname != endpoint.name
         && !endpoint.aliases.contains(hostname)
     {

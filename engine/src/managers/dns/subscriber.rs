@@ -165,7 +165,12 @@ impl DnsSubscriber {
     }
 
     fn record(&self, registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
-        self.manager.endpoint_record(registry, endpoint, self.observed.get(&endpoint.id).cloned().unwrap_or_default())
+        self.manager.endpoint_record(
+            &self.cx,
+            registry,
+            endpoint,
+            self.observed.get(&endpoint.id).cloned().unwrap_or_default(),
+        )
     }
 
     /// Returns the endpoints whose records changed without an entry in the change feed.

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use explain::runtime::{Container, Health, NetworkMode, RunState, Selector};
 use model::lookup::Lookup;
-use model::{PortProtocol, Runtime};
+use model::{PortProtocol, Runtime, compose};
 
 use crate::docker::client::Client;
 use crate::docker::objects::{ContainerDetails, ContainerState, ContainerSummary};
 
-const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// The most containers in one answer.
 const MAX_MATCHES: usize = 32;
 /// The time after which a search inspects no more containers.
@@ -64,7 +63,7 @@ fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
     match selector {
         Selector::Name(name) | Selector::Id(_, name) => {
             summary.name() == Some(name)
-                || summary.labels.get(SERVICE_LABEL) == Some(name)
+                || summary.labels.get(compose::SERVICE) == Some(name)
                 || Lookup::new(name, None).is_id(&summary.id)
         }
         Selector::Address(address) => summary.network_settings.networks.values().any(|settings| {
@@ -105,7 +104,7 @@ fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
     Container {
         runtime,
         name: details.name.trim_start_matches('/').to_owned(),
-        aliases: aliases.chain(details.config.labels.get(SERVICE_LABEL)).cloned().collect(),
+        aliases: aliases.chain(details.config.labels.get(compose::SERVICE)).cloned().collect(),
         state: run_state(&details.state),
         health: match details.state.health.status.as_str() {
             "starting" => Some(Health::Starting),

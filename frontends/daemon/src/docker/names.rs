@@ -12,8 +12,7 @@ use std::sync::{Arc, mpsc};
 
 use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
-use model::mdns::COMPOSE_PROJECT;
-use model::{Container, ErrorCode, Name};
+use model::{Container, ErrorCode, Name, compose};
 use parking_lot::Mutex;
 
 use crate::docker::client::Client;
@@ -47,7 +46,7 @@ pub(crate) struct DockerNames {
     pub(super) failed_starts: FailedStarts,
     starting: StartingContainers,
     pub(super) starts: Starts,
-    data_root: DataRoot,
+    pub(super) data_root: DataRoot,
     /// The labels that each container shares with its image, which only the API reveals, by the container's ID.
     pub(super) inherited_labels: Notes<BTreeMap<String, String>>,
     /// The IDs of the containers that Docker removes when they stop.
@@ -298,7 +297,7 @@ impl docker::Lookup for DockerNames {
 
     fn is_queued(&self, name: &Name, starting: &[Container]) -> bool {
         // Compose starts one container at a time, so Docker knows nothing of the others yet.
-        let project_of = |name: &Name| self.read_container(name)?.config.labels.remove(COMPOSE_PROJECT);
+        let project_of = |name: &Name| self.read_container(name)?.config.labels.remove(compose::PROJECT);
         if let Some(project) = project_of(name) {
             let mut names = starting.iter().filter_map(|container| container.name.as_ref());
             if names.any(|name| project_of(name).as_ref() == Some(&project)) {

@@ -145,6 +145,8 @@ pub(super) fn is_stopped(state: &str) -> bool {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ContainerState {
     pub(super) status: String,
+    /// Unlike `status`, this is also in the file on disk.
+    pub(super) running: bool,
     pub(super) pid: u32,
     pub(super) exit_code: i32,
     #[serde(rename = "OOMKilled")]
@@ -271,7 +273,9 @@ pub(super) struct EndpointSettings {
     #[serde(rename = "DesiredMacAddress", deserialize_with = "or_empty")]
     pub(super) desired_mac: String,
     #[serde(rename = "GwPriority")]
-    gateway_priority: i64,
+    pub(super) gateway_priority: i64,
+    #[serde(rename = "Gateway", deserialize_with = "or_empty")]
+    pub(super) gateway: String,
 }
 
 impl EndpointSettings {

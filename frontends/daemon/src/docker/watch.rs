@@ -81,6 +81,12 @@ impl Work {
             || !names.starts.is_empty()
             || (!names.engine.bound_networks().is_empty() && super::is_running(&names.client.socket));
 
+        // The DNS server replaces its directory as soon as it connects.
+        let mut directory = Directory::default();
+        if should_connect {
+            directory.update_from_files(&names);
+        }
+
         Self {
             names,
             stream: None,
@@ -88,7 +94,7 @@ impl Work {
             should_connect,
             should_list: false,
             containers: BTreeSet::new(),
-            directory: Directory::default(),
+            directory,
             last_sweep: Instant::now(),
             unlisted: BTreeSet::new(),
             warned: false,
@@ -151,7 +157,11 @@ impl Work {
             self.connect_if_needed()?;
         }
         if !self.is_subscribed {
-            return self.names.name_from_files();
+            let named = self.names.name_from_files();
+            if self.stream.is_some() {
+                self.directory.update_from_files(&self.names);
+            }
+            return named;
         }
 
         if self.should_list || self.names.client.is_stalled() {
@@ -165,7 +175,7 @@ impl Work {
                 result = Err(error);
             }
         }
-        if let Err(error) = self.directory.update(&self.names.engine, &self.names.client) {
+        if let Err(error) = self.directory.update(&self.names) {
             result = Err(error);
         }
         if let Err(error) = self.names.starts.verify(&self.names.engine, &self.names.client) {
@@ -219,6 +229,7 @@ impl Work {
             }
         }
 
+        self.directory.queue_published();
         self.names.engine.containers_missing(&removed);
         for id in &noted {
             self.names.inherited_labels.remove(id);
@@ -261,10 +272,11 @@ impl Work {
     }
 
     /// Forgets what only a running Docker can confirm. It starts its containers again when it returns.
+    ///
+    /// The directory stays, because with live-restore, the containers keep running and resolving names.
     fn forget_docker(&mut self) {
         self.stream = None;
         self.is_subscribed = false;
-        self.directory.clear(&self.names.engine);
         self.names.engine.set_runtime_findings(Vec::new());
         for id in &self.names.failed_starts.ids() {
             self.names.failed_starts.remove(id);

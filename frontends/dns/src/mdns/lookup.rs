@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dns_core::mdns::{LocalQuestion, Resolution, Sender, unicast_response};
-use dns_core::{Outcome, Query, outcome};
+use dns_core::mdns::{LocalQuestion, Resolution, Sender};
+use dns_core::{Outcome, Query, address_response, outcome};
 use model::dns::DnsListener;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -71,7 +71,7 @@ fn visible_lans(service: &Service, listener: &DnsListener, from: IpAddr) -> Vec<
 }
 
 fn answer(query: &Query, addresses: Vec<IpAddr>) -> Option<Vec<u8>> {
-    Some(dns_core::shuffle(unicast_response(query, Some(addresses))?, &RandomState::new()))
+    Some(dns_core::shuffle(address_response(query, Some(addresses))?, &RandomState::new()))
 }
 
 impl Lookup {
@@ -104,7 +104,7 @@ impl Lookup {
             Resolution::Found(addresses) => answer(&query, addresses),
             // Many servers refuse `.local`, which would make the client retry.
             Resolution::Missing if outcome != Some(Outcome::NxDomain) && self.may_ask() => {
-                unicast_response(&query, None)
+                address_response(&query, None)
             }
             _ => response,
         }

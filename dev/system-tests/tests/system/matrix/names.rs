@@ -32,11 +32,12 @@ pub(super) fn container_names(scene: &Scene<'_>) -> Outcome {
 pub(super) fn local_names(scene: &Scene<'_>) -> Outcome {
     let printer = Avahi::start(&scene.router.path(), "printer");
     let web = scene.start_on_lan(&format!("{LAN} {IPV6} --opt=mdns=true"), "--network-alias=shop")?;
+    let user = if scene.kind == Runtime::Rootless { "alice-" } else { "" };
     let addresses = web.interface().addresses;
     for (family, address) in ["IPV4", "IPV6"].into_iter().zip(addresses) {
-        until!(printer.resolve(family, "web.local") == Some(address.addr()));
+        until!(printer.resolve(family, &format!("{user}web.local")) == Some(address.addr()));
     }
-    until!(mdns::ask(scene.router, "192.168.1.1", "shop") == [web.address()]);
+    until!(mdns::ask(scene.router, "192.168.1.1", &format!("{user}shop")) == [web.address()]);
     until!(!web.resolve("printer.local").is_empty());
     until!(scene.trunkline("check").is_ok_and(|report| report.contains(".local")));
     Ok(())

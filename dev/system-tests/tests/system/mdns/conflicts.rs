@@ -80,3 +80,30 @@ fn replicas_share_a_name_and_another_project_waits_for_it() {
         until!(check(bed).contains("web.local belongs to container blog-web-1"));
     });
 }
+
+#[test]
+fn router_learns_the_local_name_and_never_that_of_another() {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "lan", "--opt=parent=eth0 --opt=mdns=true --opt=dhcp=true");
+        let films = format!("{} --hostname=films", service("media", "player"));
+        let one_off = format!("{films} --label=com.docker.compose.oneoff=True");
+
+        let mut leases = Vec::new();
+        for (container, flags, local_names, on_router) in [
+            ("shop-web-1", service("shop", "web"), "web.local shop-web-1.local", "web"),
+            ("blog-web-1", service("blog", "web"), "blog-web-1.local", "blog-web-1"),
+            ("player-1", films, "player.local films.local player-1.local", "films"),
+            ("job-1", format!("{} --hostname=films", service("media", "job")), "job.local job-1.local", "job"),
+            ("shell", one_off, "shell.local", "shell"),
+            ("stats", format!("--hostname={}", kernel::hostname()), "stats.local", "stats"),
+        ] {
+            bed.runtime.start(container, "lan", &[flags]).unwrap();
+            await_names(bed, container, local_names);
+            let address = bed.runtime.container(container).interface().addresses[0].addr();
+            leases.push(format!(" {address} {on_router} "));
+            for lease in &leases {
+                until(&format!("the router has{lease}"), || bed.dhcp.leases().contains(lease));
+            }
+        }
+    });
+}
