@@ -456,13 +456,19 @@ impl Engine {
         runtime_names::unlabeled_containers(&self.cx)
     }
 
-    /// Records the labels of an endpoint's container. Ignores an unknown endpoint.
+    /// Records the labels of an endpoint's container if they are known, and whether it has `CAP_NET_ADMIN`. Ignores
+    /// unknown endpoints.
     ///
     /// # Errors
     ///
     /// Fails if the endpoint's record cannot be written.
-    pub fn label_endpoint(&self, id: &model::EndpointId, labels: &BTreeMap<String, String>) -> Result<(), Error> {
-        runtime_names::identify(&self.cx, &self.managers, id, Some(labels), |endpoint| endpoint)
+    pub fn describe_container(
+        &self,
+        id: &model::EndpointId,
+        labels: Option<&BTreeMap<String, String>>,
+        net_admin: bool,
+    ) -> Result<(), Error> {
+        runtime_names::describe_container(&self.cx, &self.managers, id, labels, net_admin)
     }
 
     /// Marks a local container's endpoints as ready or not, and returns them. `reference` is the name or ID of the

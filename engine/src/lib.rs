@@ -61,6 +61,7 @@ pub use docker::pool::{Pool, PoolRequest, PoolSource};
 pub use docker::runtime_names::{BoundContainer, BoundNetwork};
 pub use docker::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
 pub use endpoints::permission::Caller;
+pub use endpoints::podman::podman_has_net_admin;
 pub use endpoints::rootless::Rootless;
 pub use error::code::{ObjectKind, store_error_code};
 pub use error::outage::Outage;

@@ -29,6 +29,9 @@ pub struct Container {
     /// Whether a user without privileges controls the container, and chose all fields except `namespace`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rootless: bool,
+    /// Whether the runtime has reported that the container has `CAP_NET_ADMIN`, so that it may be a router.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub net_admin: bool,
 }
 
 impl Container {

@@ -108,6 +108,16 @@ impl PublishedPorts {
         Self::new(address.filter(|address| !address.is_unspecified()), host, endpoint, 1, protocol)
     }
 
+    /// Works like [`Self::single`] for Docker, where a `host` port of 0 stands for a random one.
+    ///
+    /// A container with its own addresses needs no such mapping, unless it names an `address` to keep the port private.
+    pub fn of_docker(address: &str, host: u16, endpoint: u16, protocol: PortProtocol) -> Option<Self> {
+        if host != 0 {
+            return Self::single(address, host, endpoint, protocol);
+        }
+        Self::single(address, endpoint, endpoint, protocol).filter(|ports| ports.address.is_some())
+    }
+
     /// Sorts `all`, removes duplicates, and joins consecutive ports into ranges.
     pub fn merged(mut all: Vec<Self>) -> Vec<Self> {
         all.sort_by_key(|ports| (ports.protocol, ports.address, ports.host, ports.endpoint));
@@ -132,6 +142,11 @@ impl PublishedPorts {
     /// Returns the range of host ports.
     pub fn host_ports(&self) -> RangeInclusive<u16> {
         self.host..=self.host.saturating_add(self.count.saturating_sub(1))
+    }
+
+    /// Returns the range of container ports.
+    pub fn endpoint_ports(&self) -> RangeInclusive<u16> {
+        self.endpoint..=self.endpoint.saturating_add(self.count.saturating_sub(1))
     }
 
     /// Returns whether both mappings could match the same incoming packet.

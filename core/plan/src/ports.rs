@@ -1,6 +1,91 @@
-//! Decides which published ports a macvlan or ipvlan container gets on its own addresses.
+//! Decides who can reach which ports of a macvlan or ipvlan container, on its own addresses.
+//!
+//! Most Compose files were written for a private bridge, so what they keep private there stays private on a LAN. All
+//! other ports are open to the LAN, because discovery protocols use ports that no file lists.
 
-use model::{Driver, Endpoint, IpvlanMode, Network, PublishedPorts};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use ipnet::{IpNet, Ipv6Net};
+use model::{Driver, Endpoint, IpvlanMode, Network, PortProtocol, PublishedPorts, Runtime, Settings};
+
+use crate::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedLink};
+
+/// The most advertised prefixes that count as the LAN's. Any device can advertise more.
+const MAX_PREFIXES: usize = 256;
+
+/// What the records say about the traffic that an endpoint accepts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Exposure {
+    /// See [`on_own_addresses`].
+    pub published: Vec<PublishedPorts>,
+    /// See [`private`].
+    pub private: Vec<(PortProtocol, RangeInclusive<u16>)>,
+    /// The addresses of the other containers in its Compose project, for which the private ports are meant.
+    pub project: BTreeSet<IpAddr>,
+    /// Whether the internet reaches only the published ports, because the router can give it a public IPv6 address.
+    pub filters_internet: bool,
+    /// The network's IPv6 subnets.
+    pub subnets: Vec<IpNet>,
+    /// Whether it must not route between this network and its others.
+    pub blocks_routing: bool,
+}
+
+impl Exposure {
+    /// Plans an endpoint as if it had no other network, and no project.
+    pub fn of(network: &Network, endpoint: &Endpoint) -> Self {
+        if network.settings.driver.is_overlay() {
+            return Self::default();
+        }
+
+        // CNI does not reveal a container's capabilities, and `trunkline run` takes none away.
+        let has_runtime = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime != Runtime::Cni);
+        Self {
+            published: on_own_addresses(network, endpoint),
+            private: private(network, endpoint),
+            project: BTreeSet::new(),
+            filters_internet: network.settings.accept_ra && is_supported(network),
+            subnets: network.subnets.iter().filter(|subnet| subnet.is_ipv6()).map(|subnet| subnet.prefix).collect(),
+            blocks_routing: has_runtime && !endpoint.container.net_admin,
+        }
+    }
+}
+
+/// What only the sandbox can tell about an endpoint's interface.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Surroundings {
+    /// Whether the container is on another network too.
+    pub has_other_network: bool,
+    /// The /64 prefixes that routers advertise as being on the LAN or, as with Thread, directly behind it.
+    pub prefixes: BTreeSet<Ipv6Net>,
+}
+
+impl Surroundings {
+    /// Describes the interface with `tag` among all `links` of its sandbox.
+    pub fn of(tag: LinkTag, links: &[ObservedLink]) -> Self {
+        let mut prefixes = BTreeSet::new();
+        for link in links.iter().filter(|link| link.info.has_tag(tag)) {
+            let routed = link.advertised.routes.iter().map(|route| &route.destination);
+            for prefix in link.addresses.iter().chain(&link.advertised.addresses).chain(routed).take(MAX_PREFIXES) {
+                if let IpNet::V6(prefix) = prefix
+                    && prefix.prefix_len() >= ADVERTISED_PREFIX_LEN
+                {
+                    prefixes.insert(Ipv6Net::new_assert(prefix.addr(), ADVERTISED_PREFIX_LEN).trunc());
+                }
+            }
+        }
+
+        let has_other_network = links.iter().any(|link| link.info.lower_elsewhere && !link.info.has_tag(tag));
+        Self { has_other_network, prefixes }
+    }
+}
+
+/// Returns whether the `via` or `routers` option of its network declares the endpoint a gateway.
+pub fn is_gateway(settings: &Settings, endpoint: &Endpoint) -> bool {
+    let is_router = |own: IpNet| settings.routers.iter().any(|routers| routers.contains(&own.addr()));
+    settings.via_held_by(&endpoint.ep_iface).is_some() || endpoint.ep_iface.addresses().any(is_router)
+}
 
 /// Returns whether ports can be published on the addresses of the network's containers.
 ///
@@ -23,4 +108,56 @@ pub fn on_own_addresses(network: &Network, endpoint: &Endpoint) -> Vec<Published
     }
     let own = endpoint.published.iter().filter(|ports| !is_for_host(endpoint, ports));
     own.map(|ports| PublishedPorts { address: None, ..*ports }).collect()
+}
+
+/// Returns the container's ports that are closed on the LAN, because all of their mappings name an address outside of
+/// it, such as 127.0.0.1 or the host's address in a VPN.
+pub fn private(network: &Network, endpoint: &Endpoint) -> Vec<(PortProtocol, RangeInclusive<u16>)> {
+    if !is_supported(network) {
+        return Vec::new();
+    }
+    outside_of(&Vec::from_iter(endpoint.ep_iface.addresses()), &endpoint.published)
+}
+
+fn outside_of(lan: &[IpNet], published: &[PublishedPorts]) -> Vec<(PortProtocol, RangeInclusive<u16>)> {
+    let is_on_lan = |ports: &&PublishedPorts| ports.address.is_none_or(|at| lan.iter().any(|own| own.contains(&at)));
+    let (open, hidden): (Vec<&PublishedPorts>, Vec<&PublishedPorts>) = published.iter().partition(is_on_lan);
+
+    let mut closed = BTreeSet::new();
+    for ports in hidden {
+        closed.extend(ports.endpoint_ports().map(|port| (ports.protocol, port)));
+    }
+    for ports in open {
+        closed.retain(|(protocol, port)| *protocol != ports.protocol || !ports.endpoint_ports().contains(port));
+    }
+
+    let mut ranges: Vec<(PortProtocol, RangeInclusive<u16>)> = Vec::new();
+    for (protocol, port) in closed {
+        match ranges.last_mut() {
+            Some((last, range)) if *last == protocol && *range.end() + 1 == port => *range = *range.start()..=port,
+            _ => ranges.push((protocol, port..=port)),
+        }
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use PortProtocol::{Tcp, Udp};
+
+    use super::*;
+
+    #[test]
+    fn port_is_private_if_all_of_its_mappings_are_outside_the_lan() {
+        for (mappings, expected) in [
+            ("127.0.0.1:15432:5432", vec![(Tcp, 5432..=5432)]),
+            ("[::1]:53:53/udp 53:53", vec![(Udp, 53..=53)]),
+            ("100.64.0.1:80:80 192.168.1.10:81:81", vec![(Tcp, 80..=80)]),
+            ("127.0.0.1:8080:8080 80:8080", vec![]),
+            ("127.0.0.1:1-5:1-5 3:3", vec![(Tcp, 1..=2), (Tcp, 4..=5)]),
+        ] {
+            let published: Vec<PublishedPorts> = mappings.split(' ').map(|text| text.parse().unwrap()).collect();
+            assert_eq!(outside_of(&["192.168.1.5/24".parse().unwrap()], &published), expected, "{mappings}");
+        }
+    }
 }

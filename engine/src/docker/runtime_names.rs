@@ -192,6 +192,20 @@ pub(crate) fn unlabeled_containers(cx: &Context) -> BTreeMap<EndpointId, Name> {
     unlabeled
 }
 
+/// Records what Podman reveals about a container only after attaching it.
+pub(crate) fn describe_container(
+    cx: &Context,
+    managers: &Managers,
+    id: &EndpointId,
+    labels: Option<&BTreeMap<String, String>>,
+    net_admin: bool,
+) -> Result<(), Error> {
+    identify(cx, managers, id, labels, |current| Endpoint {
+        container: Container { net_admin, ..current.container },
+        ..current
+    })
+}
+
 /// Replaces an endpoint with its `renamed` version, and records its container's `labels`.
 pub(crate) fn identify(
     cx: &Context,

@@ -95,12 +95,7 @@ impl LastRun {
     /// Finds the run of container `id` that preceded the one in `namespace`. Returns `None` if it has never run, or if
     /// it is already running in `namespace`.
     pub(crate) fn before(id: &Name, namespace: &Path) -> Option<Self> {
-        // Each storage driver has its own directory, such as `overlay-containers`.
-        let drivers = fs::read_dir(storage_root()).ok()?.flatten();
-        let path = drivers
-            .map(|driver| driver.path().join(id.as_str()).join("userdata/config.json"))
-            .find(|path| path.exists())?;
-
+        let path = oci_config(id)?;
         let Ok(Some(bytes)) = read_json(&path) else { return None };
         let config = String::from_utf8(bytes).ok()?;
         let metadata = path.metadata().ok()?;
@@ -117,6 +112,20 @@ impl LastRun {
         let modified = self.path.metadata().and_then(|metadata| metadata.modified());
         modified.is_ok_and(|modified| modified == self.modified) && !self.failed_namespace.exists()
     }
+}
+
+/// Returns whether root's Podman container `id` has `CAP_NET_ADMIN`, or `None` if Podman has yet to start it.
+pub fn podman_has_net_admin(id: &Name) -> Option<bool> {
+    let bytes = read_json(&oci_config(id)?).ok()??;
+    let config: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+    let bounding = config["process"]["capabilities"]["bounding"].as_array();
+    Some(bounding.is_some_and(|capabilities| capabilities.iter().any(|name| name == "CAP_NET_ADMIN")))
+}
+
+fn oci_config(id: &Name) -> Option<PathBuf> {
+    // Each storage driver has its own directory, such as `overlay-containers`.
+    let drivers = fs::read_dir(storage_root()).ok()?.flatten();
+    drivers.map(|driver| driver.path().join(id.as_str()).join("userdata/config.json")).find(|path| path.exists())
 }
 
 /// Returns the directory in which Podman keeps containers; see containers-storage.conf(5).

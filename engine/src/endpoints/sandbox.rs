@@ -20,8 +20,6 @@ pub(crate) struct SandboxLinks {
     pub(crate) netns: Netns,
     /// The endpoint's interface.
     pub(crate) link: LinkInfo,
-    /// The addresses of `link`, including those from router advertisements.
-    pub(crate) addresses: Vec<IpNet>,
     /// The routes through `link`.
     pub(crate) routes: Vec<plan::Route>,
     /// The interface for traffic that leaves an overlay through the egress bridge.
@@ -80,8 +78,7 @@ fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Opti
         all.retain(|link| link.info.index != egress.inner.index);
     }
     let others = all.into_iter().map(|link| link.info).collect();
-    let addresses = [link.addresses, link.advertised.addresses].concat();
-    Ok(Some(SandboxLinks { netns, link: link.info, addresses, routes: link.routes, egress, docker_egress, others }))
+    Ok(Some(SandboxLinks { netns, link: link.info, routes: link.routes, egress, docker_egress, others }))
 }
 
 fn is_on_docker_overlay(cx: &Context, endpoint: &Endpoint) -> bool {

@@ -87,7 +87,7 @@ impl Managers {
             wireguard.clone(),
             // Policies must be in force before a path is restored.
             policy.clone(),
-            Arc::new(PortManager),
+            Arc::new(PortManager::default()),
             egress.clone(),
             Arc::new(MssClampManager::default()),
             overlay.clone(),

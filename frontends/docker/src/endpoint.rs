@@ -36,9 +36,6 @@ pub(super) fn create_endpoint(
     body: &[u8],
 ) -> Result<Response, Error> {
     let request: CreateEndpoint = read(body)?;
-    // Docker itself publishes the ports of an overlay container, on `docker_gwbridge`.
-    let published = if kind == DriverKind::Overlay { Vec::new() } else { published_ports(&request.options) };
-
     let interface = request.interface;
     let ifname = match request.options.get(IFNAME) {
         Some(Value::String(name)) => Some(parsed(IFNAME, name, "interface name")?),
@@ -57,6 +54,14 @@ pub(super) fn create_endpoint(
     let networks = naming::named_networks(engine, lookup, |network| network.id == request.network)?;
     let named = take_named_container(session, &from_docker);
     let mac_option = option_mac(&request.options)?;
+    let is_named = named.is_some();
+    let candidates = match named {
+        Some(container) => vec![container],
+        None => lookup.map(|lookup| lookup.starting_containers(&networks, driver_assigned)).unwrap_or_default(),
+    };
+    // Docker itself publishes the ports of an overlay container, on `docker_gwbridge`.
+    let published =
+        if kind == DriverKind::Overlay { Vec::new() } else { published_ports(&request.options, lookup, &candidates) };
 
     let endpoint_request = RuntimeEndpoint {
         ifname,
@@ -64,11 +69,8 @@ pub(super) fn create_endpoint(
         has_dns_servers: request.options.contains_key(DNS_SERVERS),
         published,
         mac: from_docker.mac.or(mac_option),
-        is_named: named.is_some(),
-        candidates: match named {
-            Some(container) => vec![container],
-            None => lookup.map(|lookup| lookup.starting_containers(&networks, driver_assigned)).unwrap_or_default(),
-        },
+        is_named,
+        candidates,
         fingerprint: fingerprint(&request.options),
         identified,
         options,
@@ -95,8 +97,20 @@ pub(super) fn create_endpoint(
     Ok(response(&json!({ "Interface": reported })))
 }
 
-/// Returns the container's port mappings, except those for which Docker would choose a random port.
-fn published_ports(options: &Map<String, Value>) -> Vec<PublishedPorts> {
+/// Returns the container's port mappings. See [`PublishedPorts::of_docker`].
+fn published_ports(
+    options: &Map<String, Value>,
+    lookup: Option<&dyn Lookup>,
+    candidates: &[Container],
+) -> Vec<PublishedPorts> {
+    // Docker omits them if another network has published them, but a private port must be closed from the start.
+    if !options.contains_key(PORT_MAP)
+        && let Some(lookup) = lookup
+        && let [Container { name: Some(name), .. }] = candidates
+    {
+        return lookup.published_ports(name);
+    }
+
     let bindings = options.get(PORT_MAP).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     PublishedPorts::merged(bindings.iter().filter_map(port_binding).collect())
 }
@@ -105,7 +119,12 @@ fn published_ports(options: &Map<String, Value>) -> Vec<PublishedPorts> {
 fn port_binding(binding: &Value) -> Option<PublishedPorts> {
     let port = |key: &str| u16::try_from(binding[key].as_u64()?).ok();
     let protocol = PortProtocol::ALL.into_iter().find(|protocol| binding["Proto"] == protocol.number())?;
-    PublishedPorts::single(binding["HostIP"].as_str().unwrap_or_default(), port("HostPort")?, port("Port")?, protocol)
+    PublishedPorts::of_docker(
+        binding["HostIP"].as_str().unwrap_or_default(),
+        port("HostPort")?,
+        port("Port")?,
+        protocol,
+    )
 }
 
 /// Returns the container that Docker named when it requested the endpoint's addresses, and forgets both addresses.

@@ -24,7 +24,7 @@ use std::str::FromStr;
 use ::engine::{BoundNetwork, Engine};
 pub use error::Error;
 pub use method::{Method, error_body};
-use model::{Container, DriverKind, Name};
+use model::{Container, DriverKind, Name, PublishedPorts};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -92,6 +92,9 @@ pub trait Lookup {
 
     /// Returns the configuration of the container `name` on one of `networks`. Works while Docker boots.
     fn configuration(&self, name: &Name, networks: &[BoundNetwork]) -> Option<Configuration>;
+
+    /// Returns the port mappings of the container `name`, or none if they are unknown. Works while Docker boots.
+    fn published_ports(&self, name: &Name) -> Vec<PublishedPorts>;
 
     /// Records the name of an endpoint's container if it is still unknown, and its labels if policies need them.
     fn name_endpoint(&self, network: &str, endpoint: &str);

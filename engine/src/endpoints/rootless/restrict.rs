@@ -72,7 +72,7 @@ pub(super) fn restricted_spec(
         options: EndpointOptions { bandwidth, metric, ..EndpointOptions::default() },
         publish: given.publish.clone(),
         aliases: given.aliases.clone(),
-        container: Container { id, name, namespace, group: None, hostname, rootless: true },
+        container: Container { id, name, namespace, group: None, hostname, rootless: true, net_admin: false },
         ..EndpointSpec::default()
     })
 }

@@ -16,6 +16,8 @@ use crate::output;
 /// The directory in which containerd, CRI-O and nerdctl look for CNI configurations.
 const CNI_DIRECTORY: &str = "/etc/cni/net.d";
 
+const PORTS: &str = "all of a container's ports are open to your LAN, except those published only on 127.0.0.1";
+
 /// The result of a run, which is also the output of `--format json`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
@@ -115,6 +117,7 @@ impl Report {
         if let Some(test) = &self.test {
             lines.push(("Test", describe_test(test)));
         }
+        lines.push(("Ports", PORTS.into()));
 
         if self.runtimes.is_empty() {
             lines.push(("Network", format!("{}; found neither Docker nor Podman", self.action(self.created, network))));

@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 
 use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
-use model::{Container, ErrorCode, Name, compose};
+use model::{Container, ErrorCode, Name, PublishedPorts, compose};
 use parking_lot::Mutex;
 
 use crate::docker::client::Client;
@@ -112,10 +112,16 @@ impl DockerNames {
             self.publishing.lock().insert(found.id.clone());
         }
         let is_lan_only = !published.is_empty() && self.has_only_internal_bridges(&found);
+        self.publish_ports(&found, is_lan_only)?;
+        self.name_endpoints(&found, inherited.as_ref())
+    }
+
+    fn publish_ports(&self, found: &ContainerDetails, is_lan_only: bool) -> io::Result<()> {
+        let published = found.host_config.published_ports();
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
             self.engine.publish_ports(&settings.endpoint, &published, is_lan_only).map_err(io::Error::other)?;
         }
-        self.name_endpoints(&found, inherited.as_ref())
+        Ok(())
     }
 
     /// Names the containers that Docker has started so far, while it boots and does not serve its API.
@@ -134,6 +140,8 @@ impl DockerNames {
                 && found.network_settings.networks.values().any(|settings| endpoints.contains_key(&settings.endpoint))
                 && let Some(inherited) = self.inherited_labels.get(&id)
             {
+                let is_lan_only = false;
+                self.publish_ports(&found, is_lan_only)?;
                 self.name_endpoints(&found, Some(&inherited))?;
             }
         }
@@ -329,6 +337,10 @@ impl docker::Lookup for DockerNames {
             configuration.options.clone_from(&settings.options);
         }
         Some(configuration)
+    }
+
+    fn published_ports(&self, name: &Name) -> Vec<PublishedPorts> {
+        self.read_container(name).map(|found| found.host_config.published_ports()).unwrap_or_default()
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {

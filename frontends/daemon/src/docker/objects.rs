@@ -79,6 +79,7 @@ impl ContainerDetails {
             id: Container::field(&self.id),
             name: Container::field(self.name.trim_start_matches('/')),
             hostname: if self.is_short_id(hostname) { None } else { Container::field(hostname) },
+            net_admin: self.host_config.has_net_admin(),
             ..Container::default()
         }
     }
@@ -174,10 +175,24 @@ pub(super) struct HostConfig {
     restart_policy: RestartPolicy,
     #[serde(deserialize_with = "or_empty")]
     port_bindings: PortMap,
+    privileged: bool,
+    #[serde(deserialize_with = "or_empty")]
+    cap_add: Vec<String>,
+    #[serde(deserialize_with = "or_empty")]
+    cap_drop: Vec<String>,
 }
 
 impl HostConfig {
-    /// Returns the port mappings, except those for which Docker would choose a random port.
+    /// Returns whether the container has `CAP_NET_ADMIN` (`TweakCapabilities` in moby).
+    pub(super) fn has_net_admin(&self) -> bool {
+        let lists = |capabilities: &[String], wanted: &str| {
+            capabilities.iter().any(|name| name.to_ascii_uppercase().trim_start_matches("CAP_") == wanted)
+        };
+        let has_all = lists(&self.cap_add, "ALL") && !lists(&self.cap_drop, "NET_ADMIN");
+        self.privileged || has_all || lists(&self.cap_add, "NET_ADMIN")
+    }
+
+    /// Returns the port mappings. See [`PublishedPorts::of_docker`].
     pub(super) fn published_ports(&self) -> Vec<PublishedPorts> {
         published_ports(&self.port_bindings)
     }
@@ -205,8 +220,8 @@ struct PortBinding {
 impl PortBinding {
     fn to(&self, target: &str) -> Option<PublishedPorts> {
         let (port, protocol) = target.split_once('/').unwrap_or((target, "tcp"));
-        let host = self.host_port.split('-').next()?.parse().ok()?;
-        PublishedPorts::single(&self.host_ip, host, port.parse().ok()?, protocol.to_lowercase().parse().ok()?)
+        let host = if self.host_port.is_empty() { 0 } else { self.host_port.split('-').next()?.parse().ok()? };
+        PublishedPorts::of_docker(&self.host_ip, host, port.parse().ok()?, protocol.to_lowercase().parse().ok()?)
     }
 }
 

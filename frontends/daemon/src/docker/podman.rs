@@ -1,8 +1,9 @@
 //! Reads the labels of Podman's containers from its Docker-compatible API, because Podman passes none to plugins.
 //!
-//! Podman locks a container while it attaches it, so the labels arrive just after the container has started.
+//! Podman locks a container while it attaches it, so the labels arrive just after the container has started. So do
+//! its capabilities, which Podman's files have too. Its socket is disabled by default.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use engine::{Engine, EventSubscriber, RecvResult};
-use model::EndpointId;
+use model::{EndpointId, Name};
 
 use crate::docker::client::Client;
 
@@ -27,8 +28,13 @@ pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> io::Result<JoinHand
 fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber) {
     // Connecting starts Podman's service, so each endpoint gets only one response.
     let mut answered: BTreeSet<EndpointId> = BTreeSet::new();
+    let mut inspected: BTreeSet<EndpointId> = BTreeSet::new();
     loop {
-        let mut pending = if client.socket.exists() { engine.unlabeled_containers() } else { Default::default() };
+        let mut pending = engine.unlabeled_containers();
+        if !client.socket.exists() {
+            read_capabilities(engine, &pending, &mut inspected);
+            pending.clear();
+        }
         answered.retain(|endpoint| pending.contains_key(endpoint));
         pending.retain(|endpoint, _| !answered.contains(endpoint));
 
@@ -56,8 +62,25 @@ fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber) {
     }
 }
 
+/// Reads the capabilities of the `pending` containers from their files, and adds those that have one to `inspected`.
+fn read_capabilities(engine: &Engine, pending: &BTreeMap<EndpointId, Name>, inspected: &mut BTreeSet<EndpointId>) {
+    inspected.retain(|endpoint| pending.contains_key(endpoint));
+    for (endpoint, container) in pending {
+        if inspected.contains(endpoint) {
+            continue;
+        }
+        let Some(net_admin) = engine::podman_has_net_admin(container) else { continue };
+        match engine.describe_container(endpoint, None, net_admin) {
+            Ok(()) => {
+                inspected.insert(endpoint.clone());
+            }
+            Err(error) => tracing::debug!(%container, %error, "failed to record capabilities; will retry"),
+        }
+    }
+}
+
 fn copy_labels(engine: &Engine, client: &Client, endpoint: &EndpointId, container: &str) -> io::Result<()> {
     let details = client.container(container)?;
     let labels = client.own_labels(&details.image, &details.config.labels)?;
-    engine.label_endpoint(endpoint, &labels).map_err(io::Error::other)
+    engine.describe_container(endpoint, Some(&labels), details.host_config.has_net_admin()).map_err(io::Error::other)
 }

@@ -159,3 +159,60 @@ fn policy_names_the_port_of_the_container_with_and_without_a_guard() {
         node.docker("network rm lan");
     }
 }
+
+#[test]
+fn internet_reaches_only_published_ports_over_ipv6() {
+    let lan = DualStackLan::new();
+    let node = DockerHost::start(&lan.host);
+    node.docker(&format!("{MACVLAN} {LAN} -o accept_ra=true lan"));
+    node.start_container("--net lan -p 80:8096 -p 53:53/udp -p 127.0.0.1::5432", "web");
+    let web = container(&node, "web");
+    let address = wait_for("a SLAAC address", || {
+        dual_stack::addresses(&run_in(&web, "ip", &["-6", "-o", "address"])).first().copied()
+    });
+    let on = |port| SocketAddr::new(address, port);
+
+    // A unique local address is private, even behind the router.
+    let visitor = open(&lan.visitor);
+    until!(tcp(&visitor, on(8096), &web, 8096).is_some());
+    assert_eq!(tcp(&visitor, on(5432), &web, 5432), None);
+
+    lan.visitor.add_address("eth0", "2001:db8:2::7/64").unwrap();
+    run_in(&visitor, "ip", &["route", "add", "fd00:1::/64", "via", "fd00:2::1", "src", "2001:db8:2::7"]);
+    lan.router.add_route("2001:db8:2::/64", "fd00:2::7").unwrap();
+    until_eq("the client", &"2001:db8:2::7".parse::<IpAddr>().ok(), || tcp(&visitor, on(80), &web, 8096));
+    until!(udp(&visitor, on(53), &web, 53).is_some());
+    assert_eq!(tcp(&visitor, on(8096), &web, 8096), None);
+    assert_eq!(udp(&visitor, on(5540), &web, 5540), None);
+    until!(tcp(&web, at("2001:db8:2::7", 80), &visitor, 80).is_some());
+    until!(udp(&web, at("2001:db8:2::7", 53), &visitor, 53).is_some());
+
+    // The same prefix now belongs to a Thread network.
+    dual_stack::advertise_route(&lan.router, "2001:db8:2::");
+    until!(udp(&visitor, on(5540), &web, 5540).is_some());
+}
+
+#[test]
+fn only_a_container_with_net_admin_routes_into_its_bridge() {
+    let lan = DualStackLan::new();
+    let node = DockerHost::start(&lan.host);
+    // Docker's own rules would see the bridge's packets, but only on hosts with this module.
+    lan.host.run("sysctl", ["-e", "net.bridge.bridge-nf-call-iptables=0"]).unwrap();
+    node.docker(&format!("{MACVLAN} {LAN} lan"));
+    node.docker("network create --subnet 10.8.0.0/24 backend");
+    node.start_container("--net backend --ip 10.8.0.50", "db");
+    let db = container(&node, "db");
+    run_in(&db, "ip", &["route", "add", "192.168.1.0/24", "via", "10.8.0.51"]);
+    lan.laptop.add_route("10.8.0.0/24", WEB).unwrap();
+    let laptop = open(&lan.laptop);
+
+    for (flag, is_router) in [("--cap-add=NET_RAW", false), ("--cap-add=net_admin", true)] {
+        node.start_container(&format!("--net lan --ip {WEB} --sysctl net.ipv4.ip_forward=1 {flag}"), "proxy");
+        node.docker("network connect --ip 10.8.0.51 backend proxy");
+        let proxy = container(&node, "proxy");
+        until!(tcp(&laptop, at(WEB, 80), &proxy, 80).is_some());
+        until!(tcp(&proxy, at("10.8.0.50", 80), &db, 80).is_some());
+        until!(tcp(&laptop, at("10.8.0.50", 80), &db, 80).is_some() == is_router);
+        node.docker("rm -f proxy");
+    }
+}

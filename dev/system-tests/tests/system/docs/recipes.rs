@@ -7,19 +7,11 @@ use testkit::{Host, until, wait_for};
 
 use super::lan::{Lan, Node};
 use super::read;
+use crate::fixtures::dual_stack;
 use crate::fixtures::recipes::{self, PIHOLE_ANSWER};
 
-/// Sends one router advertisement with a route to fd11:22::/64, as a Thread border router does (RFC 4191).
-const ADVERTISE: &str = r#"
-import socket, struct
-packet = struct.pack("!BBHBBHIIBBBBI", 134, 0, 0, 0, 0, 0, 0, 0, 24, 3, 64, 0, 1800)
-s = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
-s.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
-s.sendto(packet + socket.inet_pton(socket.AF_INET6, "fd11:22::"), ("ff02::1", 0, 0, socket.if_nametoindex("eth0")))
-"#;
-
 /// Starts the recipe `file` as the Compose project `project`, after checking that its page shows the same text.
-fn compose_up(node: &Node<'_>, project: &str, file: &str) {
+pub(super) fn compose_up(node: &Node<'_>, project: &str, file: &str) {
     let page = read(&file.replace("examples/compose", "docs/recipes").replace(".yaml", ".md"));
     let example = read(file);
     assert!(page.contains(example.split_once("\nservices:").unwrap().1), "{file} differs from its page");
@@ -27,7 +19,7 @@ fn compose_up(node: &Node<'_>, project: &str, file: &str) {
     node.ok(&format!("docker compose -p {project} -f {project}.yaml up -d"));
 }
 
-fn lan_address(node: &Node<'_>, project: &str, service: &str) -> String {
+pub(super) fn lan_address(node: &Node<'_>, project: &str, service: &str) -> String {
     node.ok(&format!("docker inspect -f '{{{{.NetworkSettings.Networks.lan.IPAddress}}}}' {project}-{service}-1"))
 }
 
@@ -65,7 +57,7 @@ fn home_server_recipes_work_together() {
 
     assert_eq!(host.ok("docker exec home-homeassistant-1 wget -qO- http://matter:5580"), "matter");
     until!({
-        lan.laptop.run("python3", ["-c", ADVERTISE]).unwrap();
+        dual_stack::advertise_route(&lan.laptop, "fd11:22::");
         host.ok("docker exec home-matter-1 ip -6 route").contains("fd11:22::/64 via")
     });
     let report = host.ok("trunkline check");

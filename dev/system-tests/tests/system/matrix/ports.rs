@@ -1,10 +1,12 @@
-//! The scenario for ports that are published on a container's own address.
+//! Scenarios for what can be reached at, and through, a container's own address.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
 
-use testkit::{until, wait_for};
+use testkit::{Host, Sandbox, until, wait_for};
 
-use super::scene::{ATTEMPT, LAN, Outcome, Scene, ensure};
+use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
+use crate::fixtures::exchange::{tcp, udp};
 
 /// Names the container's port behind 8080.
 const POLICY: &str = "
@@ -37,5 +39,45 @@ pub(super) fn on_macvlan(scene: &Scene<'_>) -> Outcome {
     until!(connect(8080).is_some());
     until!(connect(8096).is_some());
     scene.trunkline("policy rm web")?;
+    Ok(())
+}
+
+pub(super) fn private(scene: &Scene<'_>) -> Outcome {
+    let ports = "--publish=127.0.0.1:15432:5432 --publish=127.0.0.1:5300:5300/udp --publish=8080:8096";
+    let web = scene.start_on_lan(&format!("{LAN} {IPV6}"), ports)?;
+    let router = Sandbox::open(&scene.router.path()).unwrap();
+    for address in web.interface().addresses {
+        let at = |port| SocketAddr::new(address.addr(), port);
+        until!(tcp(&router, at(8080), &web.netns, 8096).is_some());
+        ensure!(tcp(&router, at(5432), &web.netns, 5432).is_none(), "the TCP port is open at {address}");
+        ensure!(udp(&router, at(5300), &web.netns, 5300).is_none(), "the UDP port is open at {address}");
+        until!(udp(&router, at(5432), &web.netns, 5432).is_some());
+        until!(tcp(&web.netns, at(5432), &web.netns, 5432).is_some());
+    }
+    Ok(())
+}
+
+pub(super) fn no_routing(scene: &Scene<'_>) -> Outcome {
+    let backend = Host::new("backend").unwrap();
+    scene.host.wire("backend0", &backend, "eth0").unwrap();
+    backend.add_address("eth0", "10.7.0.200/24").unwrap();
+    scene.network("iot", "macvlan", "--opt=parent=backend0 --subnet=10.7.0.0/24 --internal")?;
+    let web = scene.start_on_lan(LAN, "")?;
+    scene.runtime.connect("web", "iot")?;
+    let forward = || Command::new("sysctl").args(["-qw", "net.ipv4.ip_forward=1"]).status();
+    assert!(web.netns.enter(forward).unwrap().unwrap().success());
+
+    let laptop = Host::joined("laptop", scene.switch, "192.168.1.222/24").unwrap();
+    for (host, interface) in [&laptop, &backend].into_iter().zip(web.interfaces()) {
+        host.add_route("0.0.0.0/0", &interface.addresses[0].addr().to_string()).unwrap();
+    }
+    web.assert_reaches("192.168.1.222");
+    web.assert_reaches("10.7.0.200");
+
+    let [client, server] = [&laptop, &backend].map(|host| Sandbox::open(&host.path()).unwrap());
+    let is_routed = tcp(&client, "10.7.0.200:80".parse().unwrap(), &server, 80).is_some();
+    drop(web);
+    scene.reset();
+    ensure!(!is_routed, "the container routes");
     Ok(())
 }

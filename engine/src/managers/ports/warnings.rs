@@ -1,77 +1,13 @@
-//! Publishes ports on the own addresses of macvlan and ipvlan containers, with a NAT table in each sandbox.
-//!
-//! The table is in the sandbox even if the container has a guard, which only filters. A container that changes it gains
-//! nothing: it decides anyway what listens on its ports. [`crate::managers::egress`] publishes the ports of overlays.
+//! Warns about port mappings that do not do what they would on a bridge.
 
-use std::net::IpAddr;
-
-use ipnet::IpNet;
-use kernel::{Netns, flows};
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network, PortMap, PublishedPorts};
-use plan::{LinkTag, ObservedKind, ports};
+use model::{Endpoint, FindingCode, Network, PublishedPorts};
+use plan::{ObservedKind, ports};
 
-use crate::Error;
 use crate::context::Context;
 use crate::diagnosis::findings;
 use crate::endpoints::sandbox;
 use crate::endpoints::sandbox::SandboxLinks;
-use crate::interfaces::namespaces;
-use crate::managers::{Manager, SandboxNeed};
-use crate::nftables::Owner;
-
-pub(crate) struct PortManager;
-
-impl Manager for PortManager {
-    fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
-        if may_translate(network, endpoint) { SandboxNeed::Configure } else { SandboxNeed::None }
-    }
-
-    fn configure_sandbox(
-        &self,
-        cx: &Context,
-        network: &Network,
-        endpoint: &Endpoint,
-        links: &SandboxLinks,
-    ) -> Result<(), Error> {
-        let failed = Error::kernel("publish the ports of container", endpoint.display_name());
-        let map = PortMap::new(&ports::on_own_addresses(network, endpoint));
-        let was_missing = declare(cx, endpoint, &links.netns, &map).map_err(&failed)?;
-
-        // NAT sees only the first packet of a flow, and a UDP client may never stop sending.
-        if was_missing && !links.addresses.is_empty() {
-            let own: Vec<IpAddr> = links.addresses.iter().map(IpNet::addr).collect();
-            if let Err(error) = cx.kernel.delete_flows(&links.netns, &|flow| flows::bypasses_map(flow, &map, &own)) {
-                tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to delete untranslated flows");
-            }
-        }
-        Ok(())
-    }
-
-    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        let netns = namespaces::netns_of(&endpoint.attachment);
-        if !may_translate(network, endpoint) || netns == Netns::Host {
-            return Ok(());
-        }
-
-        // The container could make this fail, which must not keep the endpoint from being removed.
-        if let Err(error) = declare(cx, endpoint, &netns, &PortMap::default()) {
-            tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove the published ports");
-        }
-        cx.nftables.forget(&Owner::Endpoint(endpoint.id.clone()));
-        Ok(())
-    }
-}
-
-/// Returns whether the endpoint needs a table, or did with another address. A mapping such as `53:53` needs none.
-fn may_translate(network: &Network, endpoint: &Endpoint) -> bool {
-    ports::is_supported(network) && endpoint.published.iter().any(|ports| ports.host != ports.endpoint)
-}
-
-fn declare(cx: &Context, endpoint: &Endpoint, netns: &Netns, map: &PortMap) -> Result<bool, kernel::Error> {
-    let table = plan::nft::ports::table(LinkTag::of(endpoint.id.as_str()), map);
-    cx.nftables.set(&Owner::Endpoint(endpoint.id.clone()), netns, table)
-}
 
 /// Reports the published ports that are not where their users may expect them. Runtimes show no warnings of plugins.
 pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
@@ -86,7 +22,8 @@ pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
         // Other checks report a sandbox that cannot be inspected.
         let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
         let is_lan_only = cx.registry.lock().runtimes.is_lan_only(&endpoint.id);
-        if let Some(problem) = missing_ports(network, endpoint, &links, is_lan_only) {
+        let unprotected = unprotected_port(network, endpoint);
+        if let Some(problem) = unprotected.or_else(|| missing_ports(network, endpoint, &links, is_lan_only)) {
             found.push(findings::endpoint_finding(FindingCode::PublishedPortsIgnored, endpoint, problem));
         }
     }
@@ -116,6 +53,15 @@ fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks, i
         ports::is_for_host(endpoint, ports) || (!ports::is_supported(network) && ports.host != ports.endpoint)
     };
     if let Some(ports) = endpoint.published.iter().find(has_no_effect) {
+        let closed = ports::private(network, endpoint);
+        if closed.iter().any(|(protocol, range)| *protocol == ports.protocol && range.contains(&ports.endpoint)) {
+            return Some(format!(
+                "its published port {ports} is closed on network {}, except to its own Compose project, and no \
+                 network publishes it on the host; hint: {advice}, or remove the address to let the LAN connect",
+                network.name
+            ));
+        }
+
         let reason = if ports::is_supported(network) {
             "it names an address that is not the container's"
         } else {
@@ -138,4 +84,16 @@ fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks, i
             network.name
         )
     })
+}
+
+/// Describes a port that should be private, but that the network cannot close.
+fn unprotected_port(network: &Network, endpoint: &Endpoint) -> Option<String> {
+    if ports::is_supported(network) || network.settings.internal {
+        return None;
+    }
+    let ports = endpoint.published.iter().find(|ports| ports.address.is_some_and(|address| address.is_loopback()))?;
+    Some(format!(
+        "its published port {ports} is open to the LAN, because ipvlan's L3S mode cannot close ports; hint: use a \
+         network with another ipvlan_mode"
+    ))
 }
