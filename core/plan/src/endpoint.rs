@@ -44,11 +44,9 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     };
 
     let mut routes = routes(network, endpoint);
-    // Docker chooses the interface with the default route, so the engine adds this route afterward.
-    if !endpoint.is_docker()
-        && let Some(route) = crate::multicast::lan_route(network, endpoint, &routes)
-    {
-        routes.push(route);
+    // Docker chooses the interface with the default route, so the engine adds these routes afterward.
+    if !endpoint.is_docker() {
+        routes.extend(crate::multicast::lan_routes(network, endpoint, &routes));
     }
 
     LinkPlan {

@@ -33,7 +33,10 @@ pub const LOCAL_TABLE: u32 = 255;
 const IPV4_GROUPS: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4));
 const IPV6_GROUPS: IpNet = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0), 8));
 
-/// The lowest metric of a [`lan_route`]. Overlays, and routes that the container adds itself, take precedence.
+/// The IPv4 destinations that say nothing about the network for which they are meant.
+const IPV4_EVERYONE: [IpNet; 2] = [IPV4_GROUPS, IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::BROADCAST, 32))];
+
+/// The lowest metric of the [`lan_routes`]. Overlays, and routes that the container adds itself, take precedence.
 const LAN_METRIC: u32 = 10_000;
 
 /// The groups that stand for all groups without an entry of their own.
@@ -108,7 +111,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
 
     let mut routes = Vec::new();
     if endpoint.ep_iface.addr.is_some() {
-        for destination in [IPV4_GROUPS, Ipv4Net::from(Ipv4Addr::BROADCAST).into()] {
+        for destination in IPV4_EVERYONE {
             routes.push(endpoint::with_metric(Route::new(destination, None), endpoint));
         }
     }
@@ -134,16 +137,16 @@ pub fn is_in_local_table(route: &Route) -> bool {
     route.settings.table == Some(LOCAL_TABLE) && route.destination.addr().is_multicast()
 }
 
-/// Returns the route that sends IPv4 multicast, such as mDNS and SSDP, to a LAN even if a bridge network has the
-/// default route. `others` are the interface's other routes.
+/// Returns the routes that send IPv4 multicast and broadcasts, such as SSDP and Wake-on-LAN, to a LAN even if a bridge
+/// network has the default route. `others` are the interface's other routes.
 ///
 /// Among several LANs, the metric prefers the one with the best default route, and puts internal networks last.
-pub fn lan_route(network: &Network, endpoint: &Endpoint, others: &[Route]) -> Option<Route> {
+pub fn lan_routes(network: &Network, endpoint: &Endpoint, others: &[Route]) -> Vec<Route> {
     let settings = &network.settings;
     let is_lan = !settings.driver.is_overlay() && !settings.driver.is_routed() && !network.has_own_dummy();
     let is_wanted = is_lan && settings.multicast_route && endpoint.ep_iface.addr.is_some();
-    if !is_wanted || find_in_main_table(others, IPV4_GROUPS).is_some() {
-        return None;
+    if !is_wanted {
+        return Vec::new();
     }
 
     let rank = match find_in_main_table(others, Ipv4Net::default().into()) {
@@ -151,14 +154,15 @@ pub fn lan_route(network: &Network, endpoint: &Endpoint, others: &[Route]) -> Op
         None if settings.internal => 2 * LAN_METRIC,
         None => LAN_METRIC,
     };
-    Some(Route { metric: Some(LAN_METRIC + rank), ..Route::new(IPV4_GROUPS, None) })
+    let unrouted = IPV4_EVERYONE.into_iter().filter(|destination| find_in_main_table(others, *destination).is_none());
+    unrouted.map(|destination| Route { metric: Some(LAN_METRIC + rank), ..Route::new(destination, None) }).collect()
 }
 
 fn find_in_main_table(routes: &[Route], destination: IpNet) -> Option<&Route> {
     routes.iter().find(|route| route.destination == destination && route.settings.table.is_none())
 }
 
-/// Returns whether `route` is a [`lan_route`].
+/// Returns whether `route` is one of the [`lan_routes`].
 pub fn is_lan_route(route: &Route) -> bool {
-    route.destination == IPV4_GROUPS && route.metric >= Some(LAN_METRIC)
+    IPV4_EVERYONE.contains(&route.destination) && route.metric >= Some(LAN_METRIC)
 }

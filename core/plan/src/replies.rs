@@ -147,7 +147,7 @@ impl Uplink<'_> {
 
 fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
     let is_local = match prefix {
-        IpNet::V4(prefix) => prefix.addr().is_link_local(),
+        IpNet::V4(prefix) => prefix.addr().is_link_local() || prefix.addr().is_broadcast(),
         IpNet::V6(_) => is_link_local(prefix),
     };
     prefix.addr().is_ipv6() == ipv6 && !is_local && !prefix.addr().is_multicast()

@@ -103,6 +103,7 @@ fn macvlan_endpoint_renders_as_ip_commands() {
             "ip -n c1 link set eth0 alias 'trunkline endpoint 090909090909 network net1' up",
             "ip -n c1 route add default via 192.168.1.1 dev eth0",
             "ip -n c1 route add 224.0.0.0/4 dev eth0 metric 10000",
+            "ip -n c1 route add 255.255.255.255/32 dev eth0 metric 10000",
         ]
     );
 }

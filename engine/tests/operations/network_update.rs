@@ -179,10 +179,10 @@ fn dns_and_host_access_can_be_enabled_and_disabled() {
         // Endpoints that are as old as the update count as users of the DNS server.
         std::thread::sleep(std::time::Duration::from_millis(2));
         update(&fixture.engine, "opt:dns=true opt:host_access=true").unwrap();
-        assert_eq!(features(), (3, 2, true));
+        assert_eq!(features(), (4, 2, true));
         assert_eq!(fixture.engine.network("n").unwrap().host_addresses[0].to_string(), "10.1.0.11");
         update(&fixture.engine, "opt:dns=false opt-rm:host_access").unwrap();
-        assert_eq!((features(), fixture.keys()), ((2, 0, false), keys));
+        assert_eq!((features(), fixture.keys()), ((3, 0, false), keys));
         until("the host's address is released", || attach(&fixture, "c2").is_ok());
     }
 }

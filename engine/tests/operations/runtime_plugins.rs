@@ -158,7 +158,15 @@ fn per_endpoint_routes_are_installed() {
     let observed = fixture.kernel().observe(&kernel::Netns::Sandbox(at), None).unwrap();
     let observed = observed.iter().find(|s| s.info.name == "eth0").unwrap();
     let observed: Vec<String> = observed.routes.iter().map(|r| format!("{} {:?}", r.destination, r.via)).collect();
-    assert_eq!(observed, ["10.99.0.0/16 Some(192.168.1.1)", "10.98.0.0/16 Some(192.168.1.2)", "224.0.0.0/4 None"]);
+    assert_eq!(
+        observed,
+        [
+            "10.99.0.0/16 Some(192.168.1.1)",
+            "10.98.0.0/16 Some(192.168.1.2)",
+            "224.0.0.0/4 None",
+            "255.255.255.255/32 None"
+        ]
+    );
     let reported: Vec<String> = view.routes.iter().map(|r| format!("{} {:?}", r.destination, r.gateway)).collect();
     assert_eq!(reported, observed[..2]);
     // An explicitly empty list installs no routes.

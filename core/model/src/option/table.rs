@@ -162,8 +162,8 @@ options! {
     /// support. Cannot be combined with `peers=lazy`, `remote` or `group`
     MULTICAST = declaration::option("multicast", OVERLAY, Boolean, Live);
 
-    /// Route multicast to this network if an application selects no interface. An overlay requires `multicast`, also
-    /// gets broadcasts, and takes precedence over a LAN
+    /// Route multicast and broadcasts to this network if an application selects no interface. An overlay requires
+    /// `multicast`, and takes precedence over a LAN
     MULTICAST_ROUTE = declaration::option("multicast_route", ALL, Boolean, Live).default("true");
 
     /// Overlay addresses of the containers that may forward traffic, such as VPN gateways. All other containers can

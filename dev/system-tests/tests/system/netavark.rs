@@ -292,6 +292,7 @@ fn setup_installs_and_teardown_removes_static_routes() {
         "10.8.0.0/16 via 192.168.1.1 dev eth0 metric 100",
         "10.9.0.0/16 via 192.168.1.9 dev eth0 metric 50",
         "224.0.0.0/4 dev eth0 scope link metric 10099",
+        "255.255.255.255 dev eth0 scope link metric 10099",
     ];
     assert_eq!(shown(), expected);
     container.run("ip", "link del eth0".split(' ')).unwrap();

@@ -122,11 +122,11 @@ pub(crate) fn restore_namespace_routes(cx: &Context, endpoint: &Endpoint) {
     }
 }
 
-/// Gives a Docker container's LAN interface its multicast route. Docker's own routes have no metric, so it could not
-/// rank the routes of several networks.
+/// Gives a Docker container's LAN interface its multicast and broadcast routes. Docker's own routes have no metric, so
+/// it could not rank the routes of several networks.
 fn route_multicast(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Result<(), Error> {
     let (observed, others): (Vec<_>, Vec<_>) = links.routes.iter().cloned().partition(plan::multicast::is_lan_route);
-    let desired = Vec::from_iter(plan::multicast::lan_route(network, endpoint, &others));
+    let desired = plan::multicast::lan_routes(network, endpoint, &others);
     if observed == desired || !links.link.up {
         return Ok(());
     }

@@ -17,7 +17,7 @@ fn config(fixture: &CniFixture<'_>, name: &str, ipam: &Value) -> Value {
 fn routes(container: &Container) -> Vec<String> {
     let shown = container.ip("route");
     let all = shown.lines().map(|line| line.split(" dev ").next().unwrap().to_owned());
-    all.filter(|route| route != "224.0.0.0/4").collect()
+    all.filter(|route| route != "224.0.0.0/4" && route != "255.255.255.255").collect()
 }
 
 /// Runs `test` with each plugin, on a host that has an address and a default route on the LAN.

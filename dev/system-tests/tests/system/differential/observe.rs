@@ -69,7 +69,8 @@ impl<'a> Observer<'a> {
             Some(container.interfaces()).filter(|interfaces| !interfaces.iter().any(is_pending))
         });
         // Only Trunkline adds a multicast route, as the guide says.
-        let routes = Vec::from_iter(container.routes().into_iter().filter(|route| route["dst"] != "224.0.0.0/4"));
+        let mut routes = container.routes();
+        routes.retain(|route| route["dst"] != "224.0.0.0/4" && route["dst"] != "255.255.255.255");
         let settings = settings(&container, &interfaces, routes.clone())
             .map(|(aspect, values)| ((step, aspect), values.join(", ")));
         self.facts.settings.extend(settings);

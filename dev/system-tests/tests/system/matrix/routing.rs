@@ -86,7 +86,10 @@ pub(super) fn discovery(scene: &Scene<'_>) -> Outcome {
         web.netns.enter(|| send(group.into(), 5353, b"x")).unwrap();
         device.recv(&mut [0]).is_ok()
     });
-    let sends_from = |prefix: &str| web.route_to("239.255.255.250")["prefsrc"].as_str().unwrap().starts_with(prefix);
+    let sends_from = |prefix: &str| {
+        let routes = ["239.255.255.250", "255.255.255.255"].map(|destination| web.route_to(destination));
+        routes.iter().all(|route| route["prefsrc"].as_str().unwrap().starts_with(prefix))
+    };
     scene.runtime.connect("web", "lan")?;
     until!(sends_from("192.168.1."));
     scene.runtime.connect("web", "app")?;

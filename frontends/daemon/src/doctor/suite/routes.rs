@@ -2,6 +2,7 @@
 //!
 //! Only the lookups count, because another plugin or a VPN may have replaced the routes or moved them to another table.
 
+use std::net::Ipv4Addr;
 use std::thread;
 
 use engine::{Outcome, test_names};
@@ -63,7 +64,8 @@ fn is_missing(endpoint: &EndpointView, route: &EndpointRoute) -> bool {
     let family = Family::of(destination.addr());
     // Docker before version 28 takes both default routes from one network, which may lack IPv6.
     let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);
-    if route.settings.table.is_some() || destination.addr().is_multicast() || (is_docker && family == Family::Ipv6) {
+    let is_for_everyone = destination.addr().is_multicast() || destination.addr() == Ipv4Addr::BROADCAST;
+    if route.settings.table.is_some() || is_for_everyone || (is_docker && family == Family::Ipv6) {
         return false;
     }
 
