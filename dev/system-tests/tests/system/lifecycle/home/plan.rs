@@ -50,6 +50,8 @@ pub(super) enum Step {
     Recreate(Project),
     /// Runs this many containers with `docker run --rm`, one after another.
     Jobs(usize),
+    /// Runs a one-off command in a project whose names others have too, and stops its database for a while.
+    Maintain,
     /// Sets an option of the network while the containers run.
     UpdateNetwork(&'static str),
     /// Turns host access off and on again.
@@ -97,6 +99,7 @@ impl Plan {
                 steps.push(Step::Up(paused));
             }
         }
+        steps.insert(1 + dice.below(steps.len()), Step::Maintain);
         Self { seed, leased, steps }
     }
 }

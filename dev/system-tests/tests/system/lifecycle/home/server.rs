@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::plan::{LEASED, PIHOLE, PROJECTS, Plan, Project, Service, Step};
-use super::verify;
+use super::{namesakes, verify};
 use crate::docs;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::{advice, recipes};
@@ -77,6 +77,7 @@ impl<'h> Server<'h> {
                 let job = "docker run --rm --network lan busybox ping -c 1 -w 10 192.168.1.1";
                 self.run(&format!("for job in $(seq {count}); do {job} || exit; done"))
             }
+            Step::Maintain => namesakes::maintain(self),
             Step::UpdateNetwork(option) => self.run(&format!("trunkline network update -o {option} lan")),
             Step::ToggleHostAccess => {
                 self.run("trunkline network update -o host_access=false lan")?;
@@ -128,7 +129,8 @@ impl<'h> Server<'h> {
         }
 
         self.run("trunkline setup")?;
-        self.running.extend(PROJECTS);
+        namesakes::install(self);
+        self.running.extend(PROJECTS.into_iter().chain(namesakes::PROJECTS));
         self.compose_all("up -d")
     }
 

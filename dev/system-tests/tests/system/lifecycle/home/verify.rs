@@ -3,6 +3,7 @@
 //! - The laptop, a visitor, the host and each container reach every service, at all of its addresses and by name.
 //! - All but the visitor open each recipe's `.local` URL through its mapped port, the host over IPv4 and the others
 //!   in both address families. The laptop and the host use systemd-resolved, whose cache lasts between the steps.
+//! - Names lead to the right project, and private ports are closed ([`namesakes`]).
 //! - No address of a service changes, unless the user has reserved another one on the router.
 //! - `check` passes without a warning, the daemon does not crash by itself, and no endpoint is left over.
 
@@ -10,6 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use super::namesakes;
 use super::plan::{LEASED, PIHOLE, Service};
 use super::server::Server;
 use crate::fixtures::dual_stack::{self, Requests};
@@ -28,9 +30,10 @@ pub(super) const IPV4: &str = "IPv4";
 const SLAAC: &str = "SLAAC";
 const DHCPV6: &str = "DHCPv6";
 
-/// Lists each running container's service and PID, followed by its addresses and an empty line.
+/// Lists the service and PID of each of the recipes' containers, followed by its addresses and an empty line.
 const LIST_CONTAINERS: &str = r#"
-docker ps -q | xargs -r docker inspect -f '{{index .Config.Labels "com.docker.compose.service"}} {{.State.Pid}}
+docker ps --format '{{.Names}}' | sed -E '/^(blog|cloud)-/d' |
+xargs -r docker inspect -f '{{index .Config.Labels "com.docker.compose.service"}} {{.State.Pid}}
 {{- with .NetworkSettings.Networks.lan}} {{.MacAddress}}{{end}}' | while read -r name pid mac; do
     echo $name $pid $mac; nsenter -t $pid -n ip -o address; echo
 done
@@ -80,6 +83,7 @@ fn wait_until(server: &mut Server<'_>, judge: impl Fn(&str) -> Result<(), String
         let containers = containers(server)?;
         check_nothing_moved(server, &containers)?;
         let outcome = services(server, &containers).and_then(|services| {
+            namesakes::check(server)?;
             check_traffic(server, &services, &containers)?;
             check_endpoints(server, &services)?;
             let report = server.node.run("trunkline check 2>&1")?;
@@ -249,7 +253,6 @@ fn resolve_on_router(
 fn check_endpoints(server: &Server<'_>, services: &[(Service, &Container)]) -> Result<(), String> {
     let endpoints = server.node.json("endpoint ls")?;
     let count = endpoints.as_array().map(Vec::len);
-    require(count == Some(services.len()), || {
-        format!("{} services run, but the endpoints are {endpoints}", services.len())
-    })
+    let expected = services.len() + namesakes::ON_LAN;
+    require(count == Some(expected), || format!("{expected} services run, but the endpoints are {endpoints}"))
 }
