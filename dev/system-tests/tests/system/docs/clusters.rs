@@ -8,7 +8,7 @@ use super::tailnet;
 use crate::fixtures::home;
 
 /// Builds the `caddy` image from Debian's package, which `cargo xtask test` downloads.
-const CADDY_IMAGE: &str = r#"
+pub(super) const CADDY_IMAGE: &str = r#"
 dpkg -x /var/cache/lab/caddy/caddy_*.deb image; cd image; mkdir data; rm etc/caddy/*
 cp --parents -L $(ldd usr/bin/caddy | grep -o '/[^ ]*') .
 tar -c . | docker import --change 'ENV PATH=/usr/bin XDG_DATA_HOME=/data' \

@@ -23,6 +23,11 @@ pub(crate) struct Lan {
 
 impl Lan {
     pub(crate) fn new() -> Self {
+        Self::with_dhcp(|router| DhcpServer::dnsmasq_with_defaults(router, "192.168.1.100,192.168.1.199").unwrap())
+    }
+
+    /// Builds the LAN with the DHCP server that `start` runs on the router.
+    pub(super) fn with_dhcp(start: fn(&Host) -> DhcpServer) -> Self {
         let switch = Switch::plain().unwrap();
         let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
         let [host1, host2, laptop] = [("host1", 10), ("host2", 11), ("laptop", 20)].map(|(name, octet)| {
@@ -30,8 +35,7 @@ impl Lan {
             host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
             host
         });
-        let dhcp = DhcpServer::dnsmasq_with_defaults(&router, "192.168.1.100,192.168.1.199").unwrap();
-        Self { _dhcp: dhcp, router, host1, host2, laptop, _switch: switch }
+        Self { _dhcp: start(&router), router, host1, host2, laptop, _switch: switch }
     }
 }
 

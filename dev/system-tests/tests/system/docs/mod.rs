@@ -9,6 +9,7 @@ mod lan;
 mod markdown;
 mod policy;
 mod policy_recipes;
+mod real_programs;
 mod recipes;
 mod runner;
 mod tailnet;
