@@ -47,6 +47,8 @@ pub struct EngineConfig {
     pub last_underlay_mtu: Option<u32>,
     /// Reports on the store's servers, if Trunkline runs them.
     pub store_monitor: Option<Arc<dyn StoreMonitor>>,
+    /// Returns the IPv4 addresses that a DNS server has for a name, or none if it does not respond in time.
+    pub look_up: fn(IpAddr, &str) -> Vec<IpAddr>,
     /// The table in front of those servers, which the engine repairs and reports.
     pub store_firewall: Option<Arc<StoreFirewall>>,
     /// The [credential](model::Host::credential) that this host publishes in its record.
@@ -103,6 +105,7 @@ impl EngineConfig {
             local_address: None,
             last_underlay_mtu: None,
             store_monitor: None,
+            look_up: |_, _| Vec::new(),
             store_firewall: None,
             credential: None,
             services: Vec::new(),

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use model::dns::{DockerAttachment, DockerContainer};
 
-use crate::scope::{Lookup, Scope};
+use crate::scope::{Holders, Lookup, Scope};
 use crate::{Client, Domain, Table, reverse};
 
 /// Who answers a query from a Docker container.
@@ -31,8 +31,10 @@ pub enum Owner {
 pub struct Records<'a> {
     /// Whether they have addresses for it.
     has_answer: bool,
-    /// The name, or its part before a search domain, if only containers outside the client's project have that.
-    of_stranger: Option<&'a str>,
+    /// Its part before one of the client's search domains, if it ends in one.
+    searched: Option<&'a str>,
+    /// Who has that part, or else the whole name.
+    holders: Holders,
 }
 
 impl<'a> Records<'a> {
@@ -40,8 +42,8 @@ impl<'a> Records<'a> {
     pub fn of(table: &Table, domain: &Domain, name: &'a str, client: Client<'_>) -> Self {
         let scope = Scope::new(table, client);
         let has_answer = !matches!(scope.find(name, domain), Lookup::Foreign | Lookup::Unused { .. });
-        let short = scope.without_search_domain(name).unwrap_or(name);
-        Self { has_answer, of_stranger: scope.leads_to_stranger(short).then_some(short) }
+        let searched = scope.without_search_domain(name);
+        Self { has_answer, searched, holders: scope.holders(searched.unwrap_or(name)) }
     }
 }
 
@@ -59,6 +61,17 @@ struct Distance {
     is_trunkline: bool,
     /// The position of the network among the client's.
     position: usize,
+}
+
+/// The kind of container for which a name is kept while it is stopped, from the weakest claim to the strongest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reservation {
+    /// A member of the client's project that shares no network with it. The client may mean a device instead.
+    Unreachable,
+    /// A container on one of Docker's own networks that the client is on.
+    Neighbor,
+    /// A member of the client's project on one of the client's networks.
+    Member,
 }
 
 /// Docker's containers on this host.
@@ -121,11 +134,17 @@ impl DockerDirectory {
             return if has_swarm || may_be_outdated { Owner::Unknown } else { Owner::NotDocker };
         }
 
-        // A client that fails to resolve `db` goes on to `db.lan`, for which the router has the stranger.
-        if let Some(short) = records.of_stranger
-            && self.is_absent(client, short)
-        {
-            return Owner::Absent;
+        let Holders { has_own, has_stranger } = records.holders;
+        let is_own_record = records.has_answer && (has_own || !has_stranger);
+        if has_stranger && !is_own_record {
+            // Resolvers also try `db.home.arpa`, before or after `db`, and the router may have the stranger.
+            let is_taken = match records.searched {
+                Some(short) => self.reservation(client, short).is_some(),
+                None => self.is_absent(client, name, Reservation::Unreachable),
+            };
+            if is_taken {
+                return Owner::Absent;
+            }
         }
 
         let link = client.links.get(name);
@@ -136,13 +155,12 @@ impl DockerDirectory {
             return Owner::Unknown;
         }
 
-        let is_own_record = records.has_answer && records.of_stranger != Some(name);
         match found.pop_first() {
             Some((_, addresses)) if link.is_some() => Owner::Directory(addresses),
             Some((Distance { is_stranger: false, is_trunkline: false, .. }, addresses)) => Owner::Directory(addresses),
             // On its own networks, Trunkline also knows the health of replicas, and those on other hosts.
             _ if is_own_record => Owner::NotDocker,
-            _ if self.is_absent(client, name) => Owner::Absent,
+            _ if self.is_absent(client, name, Reservation::Neighbor) => Owner::Absent,
             Some((Distance { is_stranger: false, .. }, addresses)) => Owner::Directory(addresses),
             _ if has_swarm => Owner::Unknown,
             Some((distance, addresses)) if !distance.is_trunkline || !records.has_answer => Owner::Directory(addresses),
@@ -172,23 +190,37 @@ impl DockerDirectory {
         found
     }
 
-    /// Returns whether `name` belongs to the client's project or to a neighbor on one of Docker's own networks, but
-    /// leads to neither of them now.
-    fn is_absent(&self, client: &DockerContainer, name: &str) -> bool {
+    /// Returns the strongest reason why `name` must not lead the client to a stranger.
+    fn reservation(&self, client: &DockerContainer, name: &str) -> Option<Reservation> {
         // An alias such as `cloud.example.com` is a public name too.
         if name.contains('.') {
-            return false;
-        }
-        if let Some(target) = client.links.get(name) {
-            return self.neighbors(client, target).is_empty();
+            return None;
         }
 
-        let mut groups = Vec::from_iter(client.project.clone().map(Group::Project));
-        for network in client.networks.iter().filter(|network| !network.is_trunkline) {
-            groups.push(Group::Network(network.name.clone()));
+        let members = client.project.clone().and_then(|project| self.ids(Group::Project(project), name));
+        let mut reservation = members.is_some().then_some(Reservation::Unreachable);
+        for network in &client.networks {
+            let Some(ids) = self.ids(Group::Network(network.name.clone()), name) else { continue };
+            if members.is_some_and(|members| !members.is_disjoint(ids)) {
+                return Some(Reservation::Member);
+            }
+            if !network.is_trunkline {
+                reservation = Some(Reservation::Neighbor);
+            }
         }
-        let is_reserved = groups.into_iter().any(|group| self.ids(group, name).is_some());
-        is_reserved && self.neighbors(client, name).keys().all(|distance| distance.is_stranger && distance.is_trunkline)
+        reservation
+    }
+
+    /// Returns whether `name` has at least the reservation `least`, but does not lead to such a container now.
+    fn is_absent(&self, client: &DockerContainer, name: &str, least: Reservation) -> bool {
+        if let Some(target) = client.links.get(name) {
+            return !name.contains('.') && self.neighbors(client, target).is_empty();
+        }
+
+        let Some(reservation) = self.reservation(client, name) else { return false };
+        let is_substitute =
+            |distance: &Distance| distance.is_stranger && (distance.is_trunkline || reservation == Reservation::Member);
+        reservation >= least && self.neighbors(client, name).keys().all(is_substitute)
     }
 
     fn ids(&self, group: Group, name: &str) -> Option<&BTreeSet<String>> {

@@ -56,6 +56,13 @@ pub(crate) enum Forwarding {
     Denied,
 }
 
+/// Who has a name, from a client's point of view.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Holders {
+    pub(crate) has_own: bool,
+    pub(crate) has_stranger: bool,
+}
+
 /// The part of a [`Table`] that one client can see.
 pub(crate) struct Scope<'a> {
     table: &'a Table,
@@ -188,7 +195,8 @@ impl<'a> Scope<'a> {
     /// networks, else one service on a LAN, where unrelated projects meet.
     fn nearest(&self, name: &str, mut endpoints: Vec<&'a DnsEndpoint>) -> Vec<&'a DnsEndpoint> {
         endpoints.retain(|endpoint| !endpoint.addresses.is_empty());
-        let distance = |endpoint: &DnsEndpoint| (!self.shares_project(endpoint), endpoint.mdns.is_some());
+        let distance =
+            |endpoint: &DnsEndpoint| (!self.shares_project(endpoint), endpoint.mdns.is_some(), !self.is_own(endpoint));
         let least = endpoints.iter().map(|endpoint| distance(endpoint)).min();
         endpoints.retain(|endpoint| Some(distance(endpoint)) == least);
 
@@ -198,10 +206,17 @@ impl<'a> Scope<'a> {
         endpoints
     }
 
-    /// Returns whether visible endpoints are called `name`, and none of them is in the client's project.
-    pub(crate) fn leads_to_stranger(&self, name: &str) -> bool {
+    /// Returns whether the client's own project has a visible endpoint called `name`, and whether strangers do.
+    pub(crate) fn holders(&self, name: &str) -> Holders {
         let found = self.endpoints_called(name, None, false);
-        !found.is_empty() && !found.iter().any(|endpoint| self.shares_project(endpoint))
+        let own = found.iter().filter(|endpoint| self.is_own(endpoint)).count();
+        Holders { has_own: own > 0, has_stranger: own < found.len() }
+    }
+
+    /// Returns whether `endpoint` is certain to be in the client's project. Compose names a project after its folder,
+    /// so two hosts on a LAN can have unrelated ones called `docker`. An overlay is shared on purpose.
+    fn is_own(&self, endpoint: &DnsEndpoint) -> bool {
+        self.shares_project(endpoint) && (endpoint.local.is_some() || endpoint.mdns.is_none())
     }
 
     fn shares_project(&self, endpoint: &DnsEndpoint) -> bool {

@@ -489,6 +489,7 @@ fn short_name_leads_to_the_own_project_then_to_other_networks_and_then_to_one_se
         (holder, "[10.0.0.6]"),
         (endpoint(7, "db", "app", &["10.1.0.7"]), "[10.1.0.7]"),
         (DnsEndpoint { local: None, ..member(8, "blog", "db") }, "[10.0.0.8]"),
+        (member(9, "blog", "db"), "[10.0.0.9]"),
     ] {
         table.put(added);
         let query = question("db.", RecordType::A, None);

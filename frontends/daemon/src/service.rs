@@ -282,6 +282,7 @@ fn engine_config(config: &Config, resources: &Resources, managed: &Managed) -> R
     let mut settings = EngineConfig::new(&config.run_dir);
     settings.store_name = config.store.address.to_string();
     settings.host_access.clone_from(&config.host_access);
+    settings.look_up = probe::path::ipv4_addresses;
     settings.auto_host_access = config.auto_host_access;
     settings.closed_host_ports = closed_host_ports(config);
     settings.egress_pool = config.egress_pool;

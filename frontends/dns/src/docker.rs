@@ -191,6 +191,8 @@ impl Container {
         match service.docker.read().owner(self.sandbox(), name, records.unwrap_or_default()) {
             // An alias can be a public name, whose other records Docker gets from an upstream server.
             Owner::Directory(_) if !query.asks_for_addresses() => (Owner::Docker, action),
+            // Docker would answer with any container that has the host's name as its hostname.
+            Owner::Unknown if name.eq_ignore_ascii_case(&kernel::hostname()) => (Owner::NotDocker, action),
             owner => (owner, action),
         }
     }

@@ -2,9 +2,14 @@ use super::*;
 
 const NETWORKS: [&str; 4] = ["lan", "shared", "backend", "swarm"];
 
-const NO_RECORD: Records<'_> = Records { has_answer: false, of_stranger: None };
-const OWN_RECORD: Records<'_> = Records { has_answer: true, of_stranger: None };
-const OTHER_DB: Records<'_> = Records { has_answer: true, of_stranger: Some("db") };
+const NO_RECORD: Records<'_> = records(false, false);
+const OWN_RECORD: Records<'_> = records(true, false);
+const OTHER_DB: Records<'_> = records(false, true);
+const ON_ROUTER: Records<'_> = Records { has_answer: false, searched: Some("db"), ..OTHER_DB };
+
+const fn records(has_own: bool, has_stranger: bool) -> Records<'static> {
+    Records { has_answer: has_own || has_stranger, searched: None, holders: Holders { has_own, has_stranger } }
+}
 
 fn address(network: &str, number: u8) -> IpAddr {
     [10, 0, NETWORKS.iter().position(|known| *known == network).unwrap() as u8, number].into()
@@ -55,10 +60,21 @@ fn name_leads_to_the_project_then_to_bridges_and_then_to_the_lan() {
     add(&mut directory, "blog-db", Some(4), &["backend"]);
     assert_eq!(directory.owner("blog-app", "db", OTHER_DB), at("backend", 4));
     assert_eq!(directory.owner("blog-app", "db.shared", NO_RECORD), at("shared", 3));
-    assert_eq!(directory.owner("blog-app", "db.lan", OTHER_DB), Owner::NotDocker);
+    assert_eq!(directory.owner("blog-app", "db.lan", Records { has_answer: true, ..NO_RECORD }), Owner::NotDocker);
+    assert_eq!(directory.owner("blog-app", "db.home.arpa", ON_ROUTER), Owner::Absent);
 
     directory.mark_stale();
     assert_eq!(directory.owner("blog-app", "db", OTHER_DB), at("backend", 4));
+    add(&mut directory, "blog-db", None, &["backend"]);
+    assert_eq!(directory.owner("blog-app", "db", OTHER_DB), Owner::Absent, "the shop's is on a shared bridge");
+}
+
+#[test]
+fn unreachable_member_of_the_project_hides_strangers_but_no_device() {
+    let mut directory = blog_and_wiki();
+    add(&mut directory, "wiki-nas", Some(3), &["backend"]);
+    assert_eq!(directory.owner("wiki-db", "nas", NO_RECORD), Owner::Unknown);
+    assert_eq!(directory.owner("wiki-db", "nas", records(false, true)), Owner::Absent);
 }
 
 #[test]
@@ -68,8 +84,7 @@ fn no_stranger_stands_in_for_a_stopped_container() {
         add(&mut directory, name, None, &[network]);
         assert_eq!(directory.owner("blog-app", "db", OTHER_DB), Owner::Absent);
         assert_eq!(directory.owner("blog-app", "db", NO_RECORD), Owner::Absent);
-        let on_router = Records { has_answer: false, ..OTHER_DB };
-        assert_eq!(directory.owner("blog-app", "db.home.arpa", on_router), Owner::Absent);
+        assert_eq!(directory.owner("blog-app", "db.home.arpa", ON_ROUTER), Owner::Absent);
         assert_eq!(directory.owner("blog-app", "db", OWN_RECORD), Owner::NotDocker, "a replica is on another host");
 
         directory.set(name.into(), None);

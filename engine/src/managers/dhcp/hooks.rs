@@ -140,9 +140,13 @@ impl Manager for DhcpManager {
 }
 
 impl Leases for DhcpManager {
-    fn set_local_name(&self, cx: &Context, endpoint: &EndpointId, label: &str) {
-        let previous = self.endpoints.lock().entry(endpoint.clone()).or_default().local_name.replace(label.to_owned());
-        if previous.as_deref() != Some(label) {
+    fn set_local_names(&self, cx: &Context, endpoint: &EndpointId, names: Vec<String>, contested: Vec<String>) {
+        let mut endpoints = self.endpoints.lock();
+        let known = &mut endpoints.entry(endpoint.clone()).or_default().names;
+        let previous = known.best();
+        known.held = names;
+        known.avoided.extend(contested);
+        if known.best() != previous {
             cx.threads.signal.wake();
         }
     }

@@ -1,16 +1,92 @@
 //! Chooses the name under which a DHCP server registers a container in its DNS zone.
 //!
 //! Servers such as dnsmasq give a name to the latest client that sends it. On a network with `.local` names, the server
-//! therefore learns a service's name only after the probes of multicast DNS have shown that it is the container's.
+//! therefore learns a service's name only after the probes of multicast DNS have shown that it is the container's,
+//! and only if its own zone has no device of that name.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use model::{Container, Endpoint, MacAddr, Name, Network, mdns};
 
 use crate::context::Context;
-use crate::managers::dhcp::kept;
+use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::{DhcpManager, kept};
 use crate::registry::Registry;
 
 /// The length of the hostname that Docker and Podman derive from a container's ID.
 const SHORT_ID_LEN: usize = 12;
+
+/// The names from which to choose one for an endpoint on a network with `.local` names.
+#[derive(Default)]
+pub(super) struct LocalNames {
+    /// The best one comes first.
+    pub(super) held: Vec<String>,
+    /// The names that others rely on. They stay here while the endpoint exists, because those others come and go.
+    pub(super) avoided: BTreeSet<String>,
+}
+
+impl LocalNames {
+    pub(super) fn best(&self) -> Option<String> {
+        self.held.iter().find(|name| !self.avoided.contains(*name)).cloned()
+    }
+}
+
+impl DhcpManager {
+    /// Gives up the service name or alias that a renewal is about to send, if the server has it for a device. Many
+    /// devices have no multicast DNS with which to defend their names. Returns whether it did.
+    pub(super) fn leave_name_to_device(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        held: &HeldLease,
+    ) -> bool {
+        let HeldLease { lease, hostname: Some(name), .. } = held else { return false };
+        // A query to a server that may be gone would delay the search for another.
+        let is_in_doubt = held.problem.is_some() || held.doubted_since.is_some() || held.is_unconfirmed();
+        let is_new = lease.client.hostname.as_ref() != Some(name);
+        if !network.settings.mdns || is_own(&endpoint.container, name) || (is_in_doubt && !is_new) {
+            return false;
+        }
+
+        let full_name = lease.search.first().map_or_else(|| name.clone(), |domain| format!("{name}.{domain}"));
+        let found = (cx.config.look_up)(lease.server.into(), &full_name);
+
+        let registry = cx.registry.lock();
+        let is_device = |address: &IpAddr| match *address {
+            // An address outside the LAN comes from a wildcard record.
+            IpAddr::V4(address) if lease.address.contains(&address) => {
+                let is_kept = kept::slot_at(&registry, network, address).is_some_and(|it| it.kept_leases().is_some());
+                let mut containers = neighbors(&registry, network).into_iter().filter_map(|it| it.ep_iface.addr);
+                !is_kept && containers.all(|own| own.addr() != address)
+            }
+            _ => false,
+        };
+        if !found.iter().any(is_device) {
+            return false;
+        }
+
+        let mut endpoints = self.endpoints.lock();
+        let Some(known) = endpoints.get_mut(&endpoint.id) else { return false };
+        known.names.avoided.insert(name.clone())
+    }
+
+    /// Returns the container's hostname or name, if it holds one of them in `.local`.
+    pub(super) fn own_local_name(&self, endpoint: &Endpoint) -> Option<String> {
+        let endpoints = self.endpoints.lock();
+        endpoints.get(&endpoint.id)?.names.held.iter().find(|name| is_own(&endpoint.container, name)).cloned()
+    }
+}
+
+/// Returns whether `name` is the container's hostname or name, which its user expects the server to have.
+fn is_own(container: &Container, name: &str) -> bool {
+    chosen_hostname(container).into_iter().chain(container_name(container)).any(|own| own.eq_ignore_ascii_case(name))
+}
+
+fn neighbors<'a>(registry: &'a Registry, network: &Network) -> Vec<&'a Endpoint> {
+    [registry.endpoints.on(&network.id), registry.remote.on(&network.id)].concat()
+}
 
 /// Returns the name for the first request of `client`. `fallback` applies if the container has no name.
 pub(super) fn at_start(
@@ -28,7 +104,7 @@ pub(super) fn at_start(
     names.extend(container_name(container).or(fallback.map(str::to_owned)));
 
     if network.settings.mdns {
-        let others = [registry.endpoints.on(&network.id), registry.remote.on(&network.id)].concat();
+        let others = neighbors(&registry, network);
         names.retain(|name| !others.iter().any(|other| may_have(other, name)));
     }
     names.into_iter().find(|name| !cx.this_host.is_called(name))

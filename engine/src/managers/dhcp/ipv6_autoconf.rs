@@ -226,7 +226,8 @@ impl DhcpManager {
         // The daemon sends from this address, so a container must not get to choose it.
         let mac = endpoint.ep_iface.mac.or(link.info.mac)?;
         let known = known.unwrap_or_else(|| LeaseClient::new(mac, mac));
-        let local_name = self.endpoints.lock().get(&endpoint.id).and_then(|known| known.local_name.clone());
+        // Only the IPv4 lease's server can be asked whether a service's name is free.
+        let local_name = known.hostname.clone().or_else(|| self.own_local_name(endpoint));
         let hostname = hostname::of_running(cx, network, endpoint, local_name).or(known.hostname);
         Some(LeaseClient { mac, hostname, ..known })
     }

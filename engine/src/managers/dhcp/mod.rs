@@ -38,6 +38,7 @@ use model::{Endpoint, EndpointId, MacAddr, NetworkId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::managers::board::Board;
+use crate::managers::dhcp::hostname::LocalNames;
 use crate::managers::dhcp::lan_settings::LanSettings;
 use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::managers::dhcp::lease6::HeldLease6;
@@ -78,8 +79,7 @@ pub(crate) struct DhcpManager {
 
 #[derive(Default)]
 struct DynamicAddresses {
-    /// The name in `.local` that the servers should have too.
-    local_name: Option<String>,
+    names: LocalNames,
     lease: Option<HeldLease>,
     lease6: Option<HeldLease6>,
 }

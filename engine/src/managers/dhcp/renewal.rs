@@ -120,7 +120,7 @@ impl DhcpManager {
             let Some(held) = &mut addresses.lease else { continue };
             let Some(endpoint) = registry.endpoints.get(id) else { continue };
             let Some(network) = registry.networks.get(&endpoint.network) else { continue };
-            let name = hostname::of_running(cx, network, endpoint, addresses.local_name.clone());
+            let name = hostname::of_running(cx, network, endpoint, addresses.names.best());
             if name.is_some() && name != held.hostname {
                 held.hostname = name;
                 held.next = Some(system::now());
@@ -146,6 +146,11 @@ impl DhcpManager {
     /// Renews one endpoint's lease and updates its health.
     fn renew_lease(&self, cx: &Context, id: &EndpointId) {
         let Some((network, endpoint, held)) = self.leased_endpoint(cx, id) else { return };
+        if self.leave_name_to_device(cx, &network, &endpoint, &held) {
+            // The lease stays due, and the next pass chooses another name.
+            return;
+        }
+
         // The endpoint is not locked during the exchange, so that a slow server cannot delay a detach.
         let outcome = if held.before.is_none() {
             Some(renewal_request::run(cx, &network, &endpoint, &held, &|| self.lease(id).is_none()))

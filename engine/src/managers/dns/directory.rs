@@ -19,6 +19,7 @@ impl DnsManager {
     pub(crate) fn update_directory(&self, cx: &Context, changes: BTreeMap<String, Option<DockerContainer>>) {
         let mut directory = self.directory.lock();
         let mut changed = Vec::new();
+        let mut names = Vec::new();
         for (id, container) in changes {
             let previous = match container.clone() {
                 Some(container) => directory.insert(id.clone(), container),
@@ -26,12 +27,16 @@ impl DnsManager {
             };
             if previous != container {
                 changed.push(id);
+                for network in container.iter().flat_map(|container| &container.networks) {
+                    names.extend(network.names.iter().map(|name| name.to_ascii_lowercase()));
+                }
             }
         }
         drop(directory);
 
         if !changed.is_empty() {
-            let _registry = cx.registry.lock();
+            let registry = cx.registry.lock();
+            self.review_router_names(cx, &registry, &names);
             cx.changes.publish(Change::DockerContainers(changed));
         }
     }

@@ -120,7 +120,7 @@ mod tests {
     struct NoLeases;
 
     impl crate::managers::dns::Leases for NoLeases {
-        fn set_local_name(&self, _cx: &Context, _endpoint: &EndpointId, _label: &str) {}
+        fn set_local_names(&self, _: &Context, _: &EndpointId, _names: Vec<String>, _contested: Vec<String>) {}
 
         fn dns_of(&self, _endpoint: &Endpoint) -> Option<crate::managers::dns::LeasedDns> {
             None

@@ -22,7 +22,7 @@ pub(super) fn is_enabled(registry: &Registry, network: &Network) -> bool {
 }
 
 /// Returns the names to publish for an endpoint. The host's is never one of them, even if nothing defends it.
-fn permitted_names(cx: &Context, endpoint: &Endpoint) -> Vec<MdnsName> {
+pub(super) fn permitted_names(cx: &Context, endpoint: &Endpoint) -> Vec<MdnsName> {
     let mut names = mdns::names(endpoint);
     names.retain(|name| !cx.this_host.is_called(&name.label));
     names
@@ -35,22 +35,6 @@ fn link_local(endpoint: &Endpoint) -> Option<IpAddr> {
     }
     let prefix = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0);
     Some((prefix | endpoint.ep_iface.addr?.addr().to_ipv6_compatible()).into())
-}
-
-/// Selects the name for the router among the `wanted` ones: the hostname, or else the first that the endpoint holds.
-/// Returns `None` while a better one is being probed.
-fn name_for_router<'a>(endpoint: &Endpoint, wanted: &'a [String], status: &MdnsStatus) -> Option<&'a String> {
-    let hostname = hostname_label(endpoint);
-    let preferred = wanted.iter().filter(|label| Some(*label) == hostname.as_ref());
-    for label in preferred.chain(wanted) {
-        if status.held.contains(label) {
-            return Some(label);
-        }
-        if status.conflicts.iter().all(|(taken, _)| taken != label) {
-            return None;
-        }
-    }
-    None
 }
 
 fn hostname_label(endpoint: &Endpoint) -> Option<String> {
@@ -85,11 +69,7 @@ impl DnsManager {
         let wanted: Vec<String> = permitted_names(cx, endpoint).into_iter().map(|name| name.label).collect();
         status.held.retain(|label| wanted.contains(label));
         status.conflicts.retain(|(label, _)| wanted.contains(label));
-        if network.settings.dhcp
-            && let Some(name) = name_for_router(endpoint, &wanted, &status)
-        {
-            self.leases.set_local_name(cx, &endpoint.id, name);
-        }
+        self.offer_to_router(cx, &registry, &status);
 
         let held = status.held.clone();
         let previous = self.mdns.lock().insert(endpoint.id.clone(), status);

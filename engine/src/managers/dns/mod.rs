@@ -10,6 +10,7 @@ mod presence;
 mod records;
 mod redirect;
 mod resolver;
+mod router_names;
 pub(crate) mod server_link;
 pub(crate) mod subscriber;
 
@@ -48,8 +49,9 @@ pub(crate) trait Leases: Send + Sync {
     /// Returns the DNS settings in the endpoint's lease or, if it has a static address, in the LAN's latest one.
     fn dns_of(&self, endpoint: &Endpoint) -> Option<LeasedDns>;
 
-    /// Makes the endpoint's DHCP servers learn a `label` that it holds in `.local`.
-    fn set_local_name(&self, cx: &Context, endpoint: &EndpointId, label: &str);
+    /// Sets the `names` that the endpoint's DHCP server may learn, the best one first. It must no longer learn those
+    /// that are `contested`.
+    fn set_local_names(&self, cx: &Context, endpoint: &EndpointId, names: Vec<String>, contested: Vec<String>);
 
     /// Returns the address from the endpoint's DHCPv6 lease.
     fn address6_of(&self, endpoint: &EndpointId) -> Option<Ipv6Addr>;

@@ -42,7 +42,7 @@ impl DnsManager {
         Some(DnsEndpoint {
             id: endpoint.id.clone(),
             name: endpoint.name.to_string(),
-            aliases: aliases(endpoint),
+            aliases: aliases(cx, endpoint),
             namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
             rootless: endpoint.container.rootless,
             project: endpoint.options.labels.project().map(str::to_owned),
@@ -88,10 +88,11 @@ impl DnsManager {
 }
 
 /// Returns an endpoint's aliases, followed by its container's hostname and the name of its Nomad task group.
-fn aliases(endpoint: &Endpoint) -> Vec<String> {
+fn aliases(cx: &Context, endpoint: &Endpoint) -> Vec<String> {
     let mut aliases: Vec<String> = endpoint.aliases.iter().map(Name::to_string).collect();
     if let Some(hostname) = &endpoint.container.hostname
         && !endpoint.options.labels.is_one_off()
+        && !cx.this_host.is_called(hostname.as_str())
         && *hostname != endpoint.name
         && !endpoint.aliases.contains(hostname)
     {

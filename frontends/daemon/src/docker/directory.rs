@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 
-use engine::BoundContainer;
+use engine::BoundNetwork;
 use model::compose;
 use model::dns::{DockerAttachment, DockerContainer};
 
 use crate::docker::names::DockerNames;
 use crate::docker::objects::{self, ContainerDetails, Event};
+use crate::docker::starting;
 
 /// The length of a Swarm network's ID. Those of local networks have 64 characters.
 const SWARM_ID_LENGTH: usize = 25;
@@ -102,10 +103,10 @@ impl Directory {
             return;
         }
 
-        let endpoints = names.engine.bound_containers();
+        let networks = names.engine.bound_networks();
         let mut changes = BTreeMap::new();
         for (id, details) in found {
-            let container = details.and_then(|details| describe(&details, &endpoints));
+            let container = details.and_then(|details| describe(&details, &networks));
             if container.is_some() {
                 self.published.insert(id.clone());
             } else {
@@ -118,7 +119,7 @@ impl Directory {
 }
 
 /// Returns a container's names, or `None` if it has no network with names.
-fn describe(details: &ContainerDetails, endpoints: &BTreeMap<String, BoundContainer>) -> Option<DockerContainer> {
+fn describe(details: &ContainerDetails, own_networks: &[BoundNetwork]) -> Option<DockerContainer> {
     let labels = &details.config.labels;
     // After a power cut, a stopped container still has its sandbox and its addresses.
     let is_running = details.state.running;
@@ -133,16 +134,17 @@ fn describe(details: &ContainerDetails, endpoints: &BTreeMap<String, BoundContai
     for (name, settings) in joined {
         links.extend(settings.links.iter().map(|link| parse_link(link)));
         let mut names: BTreeSet<String> = settings.aliases.iter().chain(&settings.dns_names).cloned().collect();
-        let hostname = &details.config.hostname;
-        if labels.get(compose::ONE_OFF).is_some_and(|value| value == "True") && !details.is_short_id(hostname) {
-            names.remove(hostname);
+        if details.has_borrowed_hostname() && !settings.aliases.contains(&details.config.hostname) {
+            names.remove(&details.config.hostname);
         }
         names.insert(details.name.trim_start_matches('/').to_owned());
 
+        // The ID is missing before the first start, and can be outdated while the container is stopped.
+        let key = if is_running { &settings.network } else { name };
         let addresses = [&settings.ipv4, &settings.ipv6].into_iter().filter_map(|text| text.parse().ok());
         networks.push(DockerAttachment {
             name: name.clone(),
-            is_trunkline: endpoints.contains_key(&settings.endpoint),
+            is_trunkline: starting::refers_to_any(key, own_networks),
             is_swarm: settings.network.len() == SWARM_ID_LENGTH,
             names: names.into_iter().collect(),
             addresses: if is_running { addresses.collect() } else { Vec::new() },

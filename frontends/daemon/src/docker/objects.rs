@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::BoundNetwork;
-use model::{Container, PublishedPorts};
+use model::{Container, PublishedPorts, compose};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
@@ -73,12 +73,23 @@ impl ContainerDetails {
         self.id.get(..12) == Some(name)
     }
 
+    /// Returns whether the hostname is that of the host or, in a one-off container, of its service.
+    pub(super) fn has_borrowed_hostname(&self) -> bool {
+        let hostname = &self.config.hostname;
+        let is_one_off = self.config.labels.get(compose::ONE_OFF).is_some_and(|value| value == "True");
+        (is_one_off && !self.is_short_id(hostname)) || hostname.eq_ignore_ascii_case(&kernel::hostname())
+    }
+
     pub(super) fn describe(&self) -> Container {
         let hostname = &self.config.hostname;
         Container {
             id: Container::field(&self.id),
             name: Container::field(self.name.trim_start_matches('/')),
-            hostname: if self.is_short_id(hostname) { None } else { Container::field(hostname) },
+            hostname: if self.is_short_id(hostname) || self.has_borrowed_hostname() {
+                None
+            } else {
+                Container::field(hostname)
+            },
             net_admin: self.host_config.has_net_admin(),
             ..Container::default()
         }

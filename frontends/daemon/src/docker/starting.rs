@@ -166,7 +166,7 @@ fn is_member(container: &ContainerSummary, networks: &[BoundNetwork]) -> bool {
     container.network_settings.networks.keys().any(|key| refers_to_any(key, networks))
 }
 
-fn refers_to_any(key: &str, networks: &[BoundNetwork]) -> bool {
+pub(super) fn refers_to_any(key: &str, networks: &[BoundNetwork]) -> bool {
     networks.iter().any(|network| refers_to(key, network))
 }
 

@@ -22,7 +22,8 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use explain::query::{Action, Answer};
+use explain::Family;
+use explain::query::{Action, Answer, DnsResponse};
 use kernel::Namespace;
 pub use watch::Watch;
 
@@ -64,6 +65,14 @@ pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
         Action::Resolver(name) => Ok(Answer::Resolver(resolver::config(namespace, name))),
         Action::Dns { server, name, family } => Ok(Answer::Dns(resolver::query(*server, name, *family))),
     })
+}
+
+/// Asks the DNS server `server` for the IPv4 addresses of `name`. Returns none if it fails or does not respond.
+pub fn ipv4_addresses(server: IpAddr, name: &str) -> Vec<IpAddr> {
+    match resolver::query(server, name, Family::Ipv4) {
+        DnsResponse::Addresses(addresses) => addresses,
+        _ => Vec::new(),
+    }
 }
 
 fn capped<T>(items: &[T]) -> &[T] {

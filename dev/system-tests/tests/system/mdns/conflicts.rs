@@ -1,8 +1,10 @@
 //! Tests who gets a name that several want.
 
-use testkit::{until, until_eq};
+use testkit::{DnsServer, until, until_eq};
 
 use super::{LAN, ROUTER, await_names, check, create_network, names, service, start};
+use crate::fixtures::docker::DockerHost;
+use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::mdns::{self, Avahi};
 use crate::fixtures::testbed::{Runtime, Testbed};
 
@@ -94,6 +96,7 @@ fn router_learns_the_local_name_and_never_that_of_another() {
             ("blog-web-1", service("blog", "web"), "blog-web-1.local", "blog-web-1"),
             ("player-1", films, "player.local films.local player-1.local", "films"),
             ("job-1", format!("{} --hostname=films", service("media", "job")), "job.local job-1.local", "job"),
+            ("smtp", "--hostname=mail.example.com".into(), "smtp.local", "mail"),
             ("shell", one_off, "shell.local", "shell"),
             ("stats", format!("--hostname={}", kernel::hostname()), "stats.local", "stats"),
         ] {
@@ -106,4 +109,24 @@ fn router_learns_the_local_name_and_never_that_of_another() {
             }
         }
     });
+}
+
+#[test]
+fn router_keeps_the_names_of_devices_and_of_services_on_bridges_free() {
+    let lan = DualStackLan::new();
+    lan.laptop.run("busybox", "udhcpc -i eth0 -f -q -n -B -s /bin/true -x hostname:nas".split(' ')).unwrap();
+    let node = DockerHost::start(&lan.host);
+    let _server = DnsServer::start(&node.daemon, &[]).unwrap();
+    node.docker("network create -d trunkline-macvlan --ipam-driver null -o parent=eth0 -o dhcp=true -o mdns=true lan");
+    let has = |name: &str| lan.dhcp.leases().contains(&format!(" {name} "));
+
+    node.start_container(&format!("--net lan {} --network-alias=share", service("files", "nas")), "files-nas-1");
+    until!(has("share"));
+    assert!(has("nas"), "{}", lan.dhcp.leases());
+
+    node.start_container(&format!("--net lan {}", service("wiki", "db")), "wiki-db-1");
+    until!(has("db"));
+    node.docker("network create backend");
+    node.docker(&format!("create --net backend {} busybox true", service("blog", "db")));
+    until!(has("wiki-db-1") && !has("db"));
 }
