@@ -73,6 +73,7 @@ fn create_link(
     let netns = namespaces::netns_of(&endpoint.attachment);
     let tag = plan.link.tag;
     let mut ops = plan::delta(&plan, None);
+    let total = ops.len();
     let failed = Error::kernel("attach to network", &network.name);
 
     if network.settings.guards(&endpoint.container) && !ops.is_empty() {
@@ -84,10 +85,11 @@ fn create_link(
     let pause = endpoints::sandbox_setup::ops_before_configuration(cx, managers, network, endpoint, &ops);
     let (first, rest) = ops.split_at(pause.unwrap_or(ops.len()));
     for attempt in 1.. {
-        let mut result = cx.kernel.apply(&netns, tag, first);
+        // The caller finds the failed operation by its position in the whole plan.
+        let mut result = cx.kernel.apply(&netns, tag, first).map_err(|error| error.after_steps(total - ops.len()));
         if result.is_ok() && !rest.is_empty() {
             endpoints::sandbox_setup::configure_sandbox(cx, managers, network, endpoint)?;
-            result = cx.kernel.apply(&netns, tag, rest);
+            result = cx.kernel.apply(&netns, tag, rest).map_err(|error| error.after_steps(total - rest.len()));
         }
         match result {
             Err(error) if error.errno() == Some(ADDRESS_IN_USE) && attempt < max_attempts => {

@@ -151,6 +151,15 @@ impl Error {
         }
     }
 
+    /// Makes [`Self::step`] count the `earlier` operations of the same plan that were applied separately.
+    #[must_use]
+    pub fn after_steps(self, earlier: usize) -> Self {
+        match self {
+            Self::Step { step, error } => Self::Step { step: earlier + step, error },
+            other => other,
+        }
+    }
+
     /// Returns the underlying error without any [`Error::Step`] wrapper.
     pub fn cause(&self) -> &Self {
         match self {
