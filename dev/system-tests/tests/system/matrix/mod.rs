@@ -128,7 +128,7 @@ const FEATURES: &[Feature] = &[
         .options(&["routers"])
         .except(&[(Rootless, Rejected("router addresses"))]),
     feature("Published ports on macvlan", ports::on_macvlan),
-    feature("Loopback ports are closed on the LAN", ports::private),
+    feature("Loopback ports are closed on the LAN", ports::private).except(&[(Run, Rejected("omit the address"))]),
     feature("No routing between a LAN and other networks", ports::no_routing)
         .except(&[(Cni, Impossible("routes")), (Run, Impossible("routes"))]),
     feature("Published ports on an overlay", overlay::published_ports),

@@ -82,8 +82,9 @@ pub(super) fn discovery(scene: &Scene<'_>) -> Outcome {
     device.join_multicast_v4(&group, &Ipv4Addr::new(192, 168, 1, 1)).unwrap();
     device.set_read_timeout(Some(ATTEMPT)).unwrap();
     scene.runtime.connect("web", "iot")?;
+    let query = dns_core::mdns::one_shot_query("printer", false).unwrap();
     until!({
-        web.netns.enter(|| send(group.into(), 5353, b"x")).unwrap();
+        web.netns.enter(|| send(group.into(), 5353, &query)).unwrap();
         device.recv(&mut [0]).is_ok()
     });
     let sends_from = |prefix: &str| {
