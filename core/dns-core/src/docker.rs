@@ -1,7 +1,7 @@
 //! Decides what a name means to a Docker container, from what the daemon has read about Docker's containers.
 //!
 //! A name leads first to the container's own project, then to its neighbors on Docker's networks, and only then to
-//! strangers on Trunkline's. Docker's resolver knows no projects, so it is asked only about names that are not listed.
+//! other projects on Trunkline's. Docker's resolver knows no projects, so it gets only the names that are not listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use crate::{Client, Domain, Table, reverse};
 pub enum Owner {
     /// The directory has these addresses for the name.
     Directory(Vec<IpAddr>),
-    /// The name belongs to a container that is stopped or out of reach. No other may stand in for it.
+    /// The name belongs to a container that is stopped or out of reach. It must not lead to another one.
     Absent,
     /// The query is a reverse lookup of one of Docker's addresses.
     Docker,
@@ -26,14 +26,14 @@ pub enum Owner {
     Unknown,
 }
 
-/// What Trunkline's own records say about a name.
+/// The result of looking a name up in Trunkline's own records.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Records<'a> {
     /// Whether they have addresses for it.
     has_answer: bool,
     /// Its part before one of the client's search domains, if it ends in one.
     searched: Option<&'a str>,
-    /// Who has that part, or else the whole name.
+    /// The holders of that part, or else of the whole name.
     holders: Holders,
 }
 
@@ -57,7 +57,7 @@ enum Group {
 /// How far a container is from the client. The fields are in the order of their importance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Distance {
-    is_stranger: bool,
+    is_foreign: bool,
     is_trunkline: bool,
     /// The position of the network among the client's.
     position: usize,
@@ -134,10 +134,10 @@ impl DockerDirectory {
             return if has_swarm || may_be_outdated { Owner::Unknown } else { Owner::NotDocker };
         }
 
-        let Holders { has_own, has_stranger } = records.holders;
-        let is_own_record = records.has_answer && (has_own || !has_stranger);
-        if has_stranger && !is_own_record {
-            // Resolvers also try `db.home.arpa`, before or after `db`, and the router may have the stranger.
+        let Holders { has_own, has_foreign } = records.holders;
+        let is_own_record = records.has_answer && (has_own || !has_foreign);
+        if has_foreign && !is_own_record {
+            // Resolvers also try `db.home.arpa`, before or after `db`, and the router may have the other one.
             let is_taken = match records.searched {
                 Some(short) => self.reservation(client, short).is_some(),
                 None => self.is_absent(client, name, Reservation::Unreachable),
@@ -157,11 +157,11 @@ impl DockerDirectory {
 
         match found.pop_first() {
             Some((_, addresses)) if link.is_some() => Owner::Directory(addresses),
-            Some((Distance { is_stranger: false, is_trunkline: false, .. }, addresses)) => Owner::Directory(addresses),
+            Some((Distance { is_foreign: false, is_trunkline: false, .. }, addresses)) => Owner::Directory(addresses),
             // On its own networks, Trunkline also knows the health of replicas, and those on other hosts.
             _ if is_own_record => Owner::NotDocker,
             _ if self.is_absent(client, name, Reservation::Neighbor) => Owner::Absent,
-            Some((Distance { is_stranger: false, .. }, addresses)) => Owner::Directory(addresses),
+            Some((Distance { is_foreign: false, .. }, addresses)) => Owner::Directory(addresses),
             _ if has_swarm => Owner::Unknown,
             Some((distance, addresses)) if !distance.is_trunkline || !records.has_answer => Owner::Directory(addresses),
             _ if !records.has_answer && may_be_container(client, name) => Owner::Unknown,
@@ -179,8 +179,8 @@ impl DockerDirectory {
             }
 
             for other in others.into_iter().filter_map(|id| self.containers.get(id)) {
-                let is_stranger = client.project.is_none() || other.project != client.project;
-                let distance = Distance { is_stranger, is_trunkline: network.is_trunkline, position };
+                let is_foreign = client.project.is_none() || other.project != client.project;
+                let distance = Distance { is_foreign, is_trunkline: network.is_trunkline, position };
                 let shared = other.networks.iter().filter(|other| other.name == network.name);
                 for address in shared.flat_map(current_addresses) {
                     found.entry(distance).or_default().push(address);
@@ -190,7 +190,7 @@ impl DockerDirectory {
         found
     }
 
-    /// Returns the strongest reason why `name` must not lead the client to a stranger.
+    /// Returns the strongest reason why `name` must not lead the client to another project.
     fn reservation(&self, client: &DockerContainer, name: &str) -> Option<Reservation> {
         // An alias such as `cloud.example.com` is a public name too.
         if name.contains('.') {
@@ -219,7 +219,7 @@ impl DockerDirectory {
 
         let Some(reservation) = self.reservation(client, name) else { return false };
         let is_substitute =
-            |distance: &Distance| distance.is_stranger && (distance.is_trunkline || reservation == Reservation::Member);
+            |distance: &Distance| distance.is_foreign && (distance.is_trunkline || reservation == Reservation::Member);
         reservation >= least && self.neighbors(client, name).keys().all(is_substitute)
     }
 

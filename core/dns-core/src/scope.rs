@@ -56,11 +56,11 @@ pub(crate) enum Forwarding {
     Denied,
 }
 
-/// Who has a name, from a client's point of view.
+/// The projects that have a name, from a client's point of view.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Holders {
     pub(crate) has_own: bool,
-    pub(crate) has_stranger: bool,
+    pub(crate) has_foreign: bool,
 }
 
 /// The part of a [`Table`] that one client can see.
@@ -206,11 +206,11 @@ impl<'a> Scope<'a> {
         endpoints
     }
 
-    /// Returns whether the client's own project has a visible endpoint called `name`, and whether strangers do.
+    /// Returns whether the client's own project has a visible endpoint called `name`, and whether others do.
     pub(crate) fn holders(&self, name: &str) -> Holders {
         let found = self.endpoints_called(name, None, false);
         let own = found.iter().filter(|endpoint| self.is_own(endpoint)).count();
-        Holders { has_own: own > 0, has_stranger: own < found.len() }
+        Holders { has_own: own > 0, has_foreign: own < found.len() }
     }
 
     /// Returns whether `endpoint` is certain to be in the client's project. Compose names a project after its folder,

@@ -15,7 +15,7 @@ use crate::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedLink};
 /// The most advertised prefixes that count as the LAN's. Any device can advertise more.
 const MAX_PREFIXES: usize = 256;
 
-/// What the records say about the traffic that an endpoint accepts.
+/// The traffic that an endpoint accepts, according to its records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exposure {
     /// See [`on_own_addresses`].
@@ -52,7 +52,7 @@ impl Exposure {
     }
 }
 
-/// What only the sandbox can tell about an endpoint's interface.
+/// The observed state of a sandbox on which an endpoint's rules depend.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Surroundings {
     /// Whether the container is on another network too.

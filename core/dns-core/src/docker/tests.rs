@@ -7,8 +7,8 @@ const OWN_RECORD: Records<'_> = records(true, false);
 const OTHER_DB: Records<'_> = records(false, true);
 const ON_ROUTER: Records<'_> = Records { has_answer: false, searched: Some("db"), ..OTHER_DB };
 
-const fn records(has_own: bool, has_stranger: bool) -> Records<'static> {
-    Records { has_answer: has_own || has_stranger, searched: None, holders: Holders { has_own, has_stranger } }
+const fn records(has_own: bool, has_foreign: bool) -> Records<'static> {
+    Records { has_answer: has_own || has_foreign, searched: None, holders: Holders { has_own, has_foreign } }
 }
 
 fn address(network: &str, number: u8) -> IpAddr {
@@ -70,7 +70,7 @@ fn name_leads_to_the_project_then_to_bridges_and_then_to_the_lan() {
 }
 
 #[test]
-fn unreachable_member_of_the_project_hides_strangers_but_no_device() {
+fn unreachable_member_of_the_project_hides_other_projects_but_no_device() {
     let mut directory = blog_and_wiki();
     add(&mut directory, "wiki-nas", Some(3), &["backend"]);
     assert_eq!(directory.owner("wiki-db", "nas", NO_RECORD), Owner::Unknown);
@@ -78,7 +78,7 @@ fn unreachable_member_of_the_project_hides_strangers_but_no_device() {
 }
 
 #[test]
-fn no_stranger_stands_in_for_a_stopped_container() {
+fn no_other_project_replaces_a_stopped_container() {
     for (name, network) in [("blog-db", "backend"), ("blog-db", "lan"), ("shop-db", "shared")] {
         let mut directory = blog_and_wiki();
         add(&mut directory, name, None, &[network]);

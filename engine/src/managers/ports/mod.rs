@@ -27,7 +27,7 @@ use crate::registry::change::Change;
 
 #[derive(Default)]
 pub(crate) struct PortManager {
-    /// What the tables of the configured endpoints were last built from.
+    /// The exposure from which each configured endpoint's table was last built.
     applied: Mutex<BTreeMap<EndpointId, Exposure>>,
 }
 

@@ -96,9 +96,9 @@ pub(super) fn check(server: &Server<'_>) -> Result<(), String> {
     }
     for address in database {
         cloud.fetch(SocketAddr::new(address, 80), "cloud-db");
-        for stranger in [&mut laptop, &mut blog] {
-            stranger.fail_to_fetch(SocketAddr::new(address, 80));
-            stranger.fetch(SocketAddr::new(address, 81), "cloud-db");
+        for client in [&mut laptop, &mut blog] {
+            client.fail_to_fetch(SocketAddr::new(address, 80));
+            client.fetch(SocketAddr::new(address, 81), "cloud-db");
         }
     }
     let address = IpAddr::from([192, 168, 1, 80]);
