@@ -41,6 +41,7 @@ use crate::docker::{
     binding, create_network, dhcp_ipam, handoff, naming, pool, remove_network, runtime_names, session, static_ipam,
 };
 use crate::endpoints::attach::pipeline;
+use crate::endpoints::exposed::Exposed;
 use crate::endpoints::permission::Caller;
 use crate::endpoints::rootless::Rootless;
 use crate::endpoints::{detach, readiness, run_sandboxes};
@@ -714,6 +715,11 @@ impl Engine {
     /// Returns a handle for reading this host's networks and endpoints without the shared store.
     pub fn local_view(&self) -> LocalView<'_> {
         LocalView::new(&self.cx, &self.managers)
+    }
+
+    /// Returns a handle for the endpoints of `trunkline expose`.
+    pub fn exposed(&self) -> Exposed<'_> {
+        Exposed::new(&self.cx, &self.managers)
     }
 
     /// Lists all networks, sorted by name.

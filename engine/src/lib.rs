@@ -60,6 +60,7 @@ pub use docker::host_gateway::HostGateway;
 pub use docker::pool::{Pool, PoolRequest, PoolSource};
 pub use docker::runtime_names::{BoundContainer, BoundNetwork};
 pub use docker::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
+pub use endpoints::exposed::Exposed;
 pub use endpoints::permission::Caller;
 pub use endpoints::podman::podman_has_net_admin;
 pub use endpoints::rootless::Rootless;

@@ -256,7 +256,7 @@ fn identity(endpoint: &EndpointView) -> Identity {
 
     let container = &endpoint.container;
     let name = match &container.name {
-        Some(name) if endpoint.owner.is_some() && !container.rootless => name.as_str(),
+        Some(name) if endpoint.runtime().is_some() && !container.rootless => name.as_str(),
         _ => endpoint.name.as_str(),
     };
     let workload = Workload {

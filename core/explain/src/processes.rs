@@ -40,7 +40,7 @@ fn paused(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
 
     let name = &side.name;
     let rootful = side.endpoint().filter(|endpoint| !endpoint.container.rootless);
-    let owner = rootful.and_then(|endpoint| endpoint.owner.as_ref()).map(|owner| owner.runtime);
+    let owner = rootful.and_then(|endpoint| endpoint.runtime());
     let fix = match owner.or(side.runtime.as_ref().map(|found| found.container.runtime)) {
         Some(runtime @ (Runtime::Docker | Runtime::Podman)) => {
             case.run_in(site, "", &format!("{runtime} unpause {name}"))

@@ -50,7 +50,7 @@ impl PreviousAssignment {
 /// The container that held an assignment, or that asks for one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// `None` for `trunkline run` and for namespaces that were attached through the API.
+    /// `None` for `trunkline run`, for `trunkline expose` and for namespaces that were attached through the API.
     pub runtime: Option<Runtime>,
     /// The container. Its name is set only if it stays the same when the container is recreated.
     pub container: Container,
@@ -70,7 +70,7 @@ impl Holder {
             Some(Runtime::Docker) => container.name.as_ref(),
             // Some CNI runtimes pass only aliases, or only a container ID, which is then the endpoint's name.
             Some(_) => container.name.as_ref().or(aliases.first()).or(name),
-            None => name.or(container.name.as_ref()),
+            None => name.filter(|name| !is_generated(name.as_str())).or(container.name.as_ref()),
         };
         let name = name.filter(|name| !is_generated(name.as_str())).cloned();
         let ifname = owner.map(|owner| owner.ifname.clone()).unwrap_or_default();

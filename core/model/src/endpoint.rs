@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
+use crate::web::{UrlSettings, WebPort};
 use crate::{
     Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, Network, NetworkId, Owner,
     PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
@@ -179,6 +180,10 @@ pub struct Endpoint {
     /// Container that owns the endpoint, or `None` if it was created directly through the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// The runtime of a container that `trunkline expose` has attached. The runtime does not know about the endpoint,
+    /// so it has no `owner`. It accepts only its published ports, and sends only replies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposed: Option<Runtime>,
     /// Addresses on the host's egress bridge. Overlay endpoints only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub egress: Vec<IpNet>,
@@ -273,7 +278,27 @@ impl Endpoint {
         !self.published.is_empty() && !self.egress.is_empty()
     }
 
-    /// Returns whether the endpoint belongs to a Docker container.
+    /// Returns whether the endpoint is in a container of Docker, Podman or a CNI runtime.
+    pub fn has_runtime(&self) -> bool {
+        self.owner.is_some() || self.exposed.is_some()
+    }
+
+    /// Returns the parts of the URL that the container's labels choose. Invalid labels choose nothing.
+    pub fn url_labels(&self) -> UrlSettings {
+        // `trunkline expose` has already weighed them against its flags and the published ports.
+        if self.exposed.is_some() {
+            return UrlSettings::default();
+        }
+        UrlSettings::of_labels(&self.options.labels).unwrap_or_default()
+    }
+
+    /// Returns the port of the container's web page, if an option or a label names it.
+    pub fn web_port(&self) -> Option<WebPort> {
+        let options = UrlSettings { name: None, port: self.options.web_port, scheme: self.options.web_scheme };
+        options.or(self.url_labels()).web_port()
+    }
+
+    /// Returns whether Docker has created the endpoint through the plugin.
     pub fn is_docker(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker)
     }
@@ -282,7 +307,7 @@ impl Endpoint {
     ///
     /// A pod is shown as `NAMESPACE/NAME`. Unlike [`Self::name`], the result is not necessarily unique.
     pub fn display_name(&self) -> String {
-        if self.owner.is_some()
+        if self.has_runtime()
             && let Some(name) = &self.container.name
         {
             match &self.container.namespace {

@@ -5,10 +5,13 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::option::{DHCP, DriverOption, EGRESS_RATE, INGRESS_RATE, VENDOR_CLASS};
+use crate::web::{self, Scheme};
 use crate::{Bandwidth, Error, Labels, Limit, VendorClass, option};
 
 const IP: DriverOption = DriverOption { key: "ip", ..DHCP };
-const KEYS: [&str; 4] = [INGRESS_RATE.key, EGRESS_RATE.key, IP.key, VENDOR_CLASS.key];
+const WEB_PORT: &str = "web_port";
+const WEB_SCHEME: &str = "web_scheme";
+const KEYS: [&str; 6] = [INGRESS_RATE.key, EGRESS_RATE.key, IP.key, VENDOR_CLASS.key, WEB_PORT, WEB_SCHEME];
 
 /// The options of an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +34,12 @@ pub struct EndpointOptions {
     /// DHCP vendor class identifier (option 60), which overrides the network's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vendor_class: Option<VendorClass>,
+    /// The container's port to which port 80 or 443 of its LAN address leads. Overrides the label `trunkline.port`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub web_port: Option<u16>,
+    /// The protocol on that port. Defaults to HTTPS for ports such as 8443, and otherwise to HTTP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub web_scheme: Option<Scheme>,
 }
 
 impl EndpointOptions {
@@ -63,6 +72,10 @@ impl EndpointOptions {
                 options.ip = parse_ip(value)?;
             } else if key.eq_ignore_ascii_case(VENDOR_CLASS.key) {
                 options.vendor_class = VendorClass::from_option(value)?;
+            } else if key.eq_ignore_ascii_case(WEB_PORT) {
+                options.web_port = Some(web::parse_port(WEB_PORT, value)?);
+            } else if key.eq_ignore_ascii_case(WEB_SCHEME) {
+                options.web_scheme = Some(value.parse()?);
             } else {
                 return Err(unknown(key, other_keys));
             }
@@ -123,7 +136,7 @@ mod tests {
         for (key, hint) in [
             ("EGRES_RATE", "did you mean egress_rate?"),
             ("mac-address", "did you mean mac_address?"),
-            ("mtu", "use ingress_rate, egress_rate, ip, vendor_class, mac_address or label.KEY"),
+            ("mtu", "use ingress_rate, egress_rate, ip, vendor_class, web_port, web_scheme, mac_address or label.KEY"),
         ] {
             let error = EndpointOptions::parse([(key, "1")], &["mac_address"]).unwrap_err();
             assert_eq!(error.to_string(), format!("unknown option {key:?} for a container; hint: {hint}"));

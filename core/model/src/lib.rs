@@ -52,6 +52,7 @@ pub mod update;
 pub mod view;
 mod vlan;
 mod vni;
+pub mod web;
 
 pub use bandwidth::{Bandwidth, Limit};
 pub use code::{ErrorCode, FindingCode, Severity, join_hint, split_hint};

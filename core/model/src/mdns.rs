@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp, compose};
+use crate::{Container, Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp, compose};
 
 /// The UDP port of multicast DNS.
 pub const PORT: u16 = 5353;
@@ -63,8 +63,8 @@ pub struct MdnsStatus {
     pub conflicts: Vec<(String, IpAddr)>,
 }
 
-/// Returns the names that `endpoint` asks for: its Compose service, hostname, aliases and container name. A one-off
-/// container asks only for the last of these.
+/// Returns the names that `endpoint` asks for: its name label, Compose service, hostname, aliases and container name.
+/// A one-off container asks only for the last of these.
 pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
     // Without its project, the container could share a name with another project's.
     if !endpoint.is_identified() {
@@ -72,13 +72,17 @@ pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
     }
 
     let container = &endpoint.container;
-    let own_name = if endpoint.owner.is_some() { container.name.as_ref() } else { Some(&endpoint.name) };
+    let own_name = if endpoint.has_runtime() { container.name.as_ref() } else { Some(&endpoint.name) };
+    let labeled = endpoint.url_labels().name.and_then(|name| Container::field(&name));
     let (service, mut aliases): (Vec<&Name>, Vec<&Name>) =
         endpoint.aliases.iter().partition(|alias| is_service(endpoint, alias.as_str()));
     aliases.retain(|alias| Some(*alias) != own_name);
 
     let mut wanted = Vec::new();
-    if !endpoint.options.labels.is_one_off() {
+    if endpoint.exposed.is_some() {
+        wanted.extend(&endpoint.aliases);
+    } else if !endpoint.options.labels.is_one_off() {
+        wanted.extend(&labeled);
         wanted.extend(service);
         wanted.extend(&container.hostname);
         wanted.extend(&aliases);
@@ -120,6 +124,9 @@ fn owner(endpoint: &Endpoint, is_alias: bool) -> String {
     let kind = if endpoint.container.rootless { "user" } else { "namespace" };
 
     match labels.project().zip(labels.get(compose::SERVICE)) {
+        // Each host names its exposed services by itself, so those of two hosts are never replicas.
+        Some((project, service)) if endpoint.exposed.is_some() => format!("{}/{project}/{service}", endpoint.host),
+        None if endpoint.exposed.is_some() => format!("{}/{}", endpoint.host, endpoint.display_name()),
         Some((project, service)) if !labels.is_one_off() => format!("{kind}/{namespace}/service/{project}/{service}"),
         _ if is_alias && labels.get(Labels::UNKNOWN).is_none() => format!("{kind}/{namespace}/alias"),
         _ => format!("{kind}/{namespace}/container/{}", endpoint.display_name()),

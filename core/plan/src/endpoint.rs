@@ -49,13 +49,14 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
         routes.extend(crate::multicast::lan_routes(network, endpoint, &routes));
     }
 
-    LinkPlan {
+    let plan = LinkPlan {
         sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), settings.accept_ra),
         addresses: endpoint.ep_iface.addresses().collect(),
         dad: settings.dad,
         routes,
         ..LinkPlan::new(link)
-    }
+    };
+    if endpoint.exposed.is_some() { crate::exposed::link(plan) } else { plan }
 }
 
 /// Returns whether to enable IPv6. It stays enabled on an interface without addresses, which the container configures.
@@ -89,8 +90,13 @@ pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
     ]
 }
 
-/// Returns the routes through an endpoint's interface.
+/// Returns the routes through an endpoint's interface that the container's own connections can use.
 pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+    if endpoint.exposed.is_some() { Vec::new() } else { offered_routes(network, endpoint) }
+}
+
+/// Returns the routes that the network and the DHCP lease offer to an endpoint.
+pub(crate) fn offered_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
     let mut chosen = base_routes(network, endpoint);
     for via in network.settings.via_used_by(&endpoint.ep_iface) {

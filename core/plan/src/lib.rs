@@ -10,6 +10,7 @@ pub mod dns;
 pub mod egress;
 mod endpoint;
 mod error;
+pub mod exposed;
 pub mod floating;
 pub mod guard;
 mod host;

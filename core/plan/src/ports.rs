@@ -8,9 +8,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv6Net};
-use model::{Driver, Endpoint, IpvlanMode, Network, PortProtocol, PublishedPorts, Runtime, Settings};
+use model::web::{Scheme, WebPort};
+use model::{Driver, Endpoint, IpvlanMode, Network, PortMap, PortProtocol, PublishedPorts, Runtime, Settings};
 
-use crate::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedLink};
+use crate::endpoint::default_route;
+use crate::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedKind, ObservedLink};
 
 /// The most advertised prefixes that count as the LAN's. Any device can advertise more.
 const MAX_PREFIXES: usize = 256;
@@ -30,6 +32,8 @@ pub struct Exposure {
     pub subnets: Vec<IpNet>,
     /// Whether it must not route between this network and its others.
     pub blocks_routing: bool,
+    /// The addresses of an [exposed](crate::exposed) endpoint, on which only the published ports are open.
+    pub exposed: Option<Vec<IpAddr>>,
 }
 
 impl Exposure {
@@ -48,6 +52,7 @@ impl Exposure {
             filters_internet: network.settings.accept_ra && is_supported(network),
             subnets: network.subnets.iter().filter(|subnet| subnet.is_ipv6()).map(|subnet| subnet.prefix).collect(),
             blocks_routing: has_runtime && !endpoint.container.net_admin,
+            exposed: endpoint.exposed.map(|_| endpoint.ips(network)),
         }
     }
 }
@@ -59,6 +64,10 @@ pub struct Surroundings {
     pub has_other_network: bool,
     /// The /64 prefixes that routers advertise as being on the LAN or, as with Thread, directly behind it.
     pub prefixes: BTreeSet<Ipv6Net>,
+    /// The index of the endpoint's interface, or 0 if it has none.
+    pub index: u32,
+    /// The IPv4 address to which the runtime forwards the ports that it publishes on the host.
+    pub bridge_address: Option<IpAddr>,
 }
 
 impl Surroundings {
@@ -77,8 +86,22 @@ impl Surroundings {
         }
 
         let has_other_network = links.iter().any(|link| link.info.lower_elsewhere && !link.info.has_tag(tag));
-        Self { has_other_network, prefixes }
+        let index = links.iter().find(|link| link.info.has_tag(tag)).map_or(0, |link| link.info.index);
+        Self { has_other_network, prefixes, index, bridge_address: bridge_address(links) }
     }
+}
+
+/// Returns the container's IPv4 address on the runtime's bridge with the default route or, behind a VPN, on its first.
+fn bridge_address(links: &[ObservedLink]) -> Option<IpAddr> {
+    let mut candidates = Vec::new();
+    for link in links {
+        let is_bridge = link.info.kind == ObservedKind::Veth && link.info.lower_elsewhere && link.info.group == 0;
+        if is_bridge && let Some(address) = link.addresses.iter().map(IpNet::addr).find(IpAddr::is_ipv4) {
+            let lacks_default = link.routes.iter().all(|route| route.destination != default_route(false));
+            candidates.push((lacks_default, link.info.index, address));
+        }
+    }
+    candidates.into_iter().min().map(|(_, _, address)| address)
 }
 
 /// Returns whether the `via` or `routers` option of its network declares the endpoint a gateway.
@@ -106,8 +129,33 @@ pub fn on_own_addresses(network: &Network, endpoint: &Endpoint) -> Vec<Published
     if !is_supported(network) {
         return Vec::new();
     }
-    let own = endpoint.published.iter().filter(|ports| !is_for_host(endpoint, ports));
-    own.map(|ports| PublishedPorts { address: None, ..*ports }).collect()
+    let own = mappings(endpoint).into_iter().filter(|ports| !is_for_host(endpoint, ports));
+    own.map(|ports| PublishedPorts { address: None, ..ports }).collect()
+}
+
+/// Returns the endpoint's port mappings. That of its web port comes first, so that it takes precedence.
+fn mappings(endpoint: &Endpoint) -> Vec<PublishedPorts> {
+    let web = endpoint.web_port().map(WebPort::mapping);
+    web.into_iter().chain(endpoint.published.iter().copied().filter(|ports| Some(*ports) != web)).collect()
+}
+
+/// Returns the container's port to which its URL leads, if it has one without a port number.
+pub fn web_port(network: &Network, endpoint: &Endpoint) -> Option<WebPort> {
+    if !is_supported(network) {
+        return None;
+    }
+    if let Some(chosen) = endpoint.web_port() {
+        return Some(chosen);
+    }
+
+    let published = on_own_addresses(network, endpoint);
+    for scheme in [Scheme::Http, Scheme::Https] {
+        let default = scheme.default_port();
+        if published.iter().any(|ports| ports.protocol == PortProtocol::Tcp && ports.host_ports().contains(&default)) {
+            return Some(WebPort { port: PortMap::new(&published).target(PortProtocol::Tcp, default), scheme });
+        }
+    }
+    None
 }
 
 /// Returns the container's ports that are closed on the LAN, because all of their mappings name an address outside of
@@ -116,7 +164,7 @@ pub fn private(network: &Network, endpoint: &Endpoint) -> Vec<(PortProtocol, Ran
     if !is_supported(network) {
         return Vec::new();
     }
-    outside_of(&Vec::from_iter(endpoint.ep_iface.addresses()), &endpoint.published)
+    outside_of(&Vec::from_iter(endpoint.ep_iface.addresses()), &mappings(endpoint))
 }
 
 fn outside_of(lan: &[IpNet], published: &[PublishedPorts]) -> Vec<(PortProtocol, RangeInclusive<u16>)> {

@@ -19,12 +19,14 @@ use std::ops::Range;
 use ipnet::IpNet;
 use model::RouteSettings;
 
-use crate::host_gateway;
 use crate::object::{Op, Route, Sysctl};
 use crate::observed::{ObservedLink, is_link_local};
+use crate::{exposed, host_gateway};
 
 /// The ID of the main routing table (`RT_TABLE_MAIN`).
 pub const MAIN_TABLE: u32 = 254;
+/// The table of a rule that makes its destinations unreachable (`RT_TABLE_UNSPEC`).
+pub const NO_TABLE: u32 = 0;
 /// An interface's table has this ID plus the interface's index.
 const FIRST_TABLE: u32 = 74_000;
 
@@ -33,9 +35,9 @@ pub(crate) const LAN_CLIENT_PRIORITY: u32 = 32_760;
 const MAIN_TABLE_PRIORITY: u32 = 32_761;
 const OWN_TABLE_PRIORITY: u32 = 32_762;
 /// The priority of the kernel's rule for the main table.
-const KERNEL_PRIORITY: u32 = 32_766;
+pub const KERNEL_PRIORITY: u32 = 32_766;
 /// Another program's rule with one of these priorities would be overruled. wg-quick gets them if it runs first.
-pub const OVERRULED_PRIORITIES: Range<u32> = LAN_CLIENT_PRIORITY..KERNEL_PRIORITY;
+const OVERRULED_PRIORITIES: Range<u32> = LAN_CLIENT_PRIORITY..KERNEL_PRIORITY;
 
 /// The most interfaces, addresses of an interface, or LAN prefixes to plan for. A container or a router can add any
 /// number of them.
@@ -53,15 +55,17 @@ pub struct Rule {
     pub from: IpNet,
     /// The destinations to match, or `None` for all.
     pub to: Option<IpNet>,
-    /// The ID of the table in which to look for a route.
+    /// The ID of the table in which to look for a route, or [`NO_TABLE`].
     pub table: u32,
     /// Whether to ignore a default route (`suppress_prefixlength 0`).
     pub ignores_default: bool,
     /// The group of the interfaces whose routes to ignore (`suppress_ifgroup`).
     pub ignored_group: Option<u32>,
-    /// Whether to match only packets with [`MARK`].
-    pub is_for_replies: bool,
-    /// Whether this is another program's rule in [`OVERRULED_PRIORITIES`]. Only its priority and family are known.
+    /// The packet mark to match, or `None` for all.
+    pub mark: Option<u32>,
+    /// The first and the last source port to match, or `None` for all.
+    pub source_ports: Option<[u16; 2]>,
+    /// Whether this is another program's rule ahead of the main table. Only its priority and family are known.
     pub is_foreign: bool,
 }
 
@@ -75,7 +79,8 @@ impl Rule {
             table,
             ignores_default: false,
             ignored_group: None,
-            is_for_replies: false,
+            mark: None,
+            source_ports: None,
             is_foreign: false,
         }
     }
@@ -88,8 +93,14 @@ impl fmt::Display for Rule {
         if let Some(to) = self.to {
             write!(f, " to {to}")?;
         }
-        if self.is_for_replies {
-            write!(f, " fwmark {MARK:#x}")?;
+        if let Some(mark) = self.mark {
+            write!(f, " fwmark {mark:#x}")?;
+        }
+        if let Some([first, last]) = self.source_ports {
+            write!(f, " sport {first}-{last}")?;
+        }
+        if self.table == NO_TABLE {
+            return f.write_str(" iif lo unreachable");
         }
         write!(f, " iif lo lookup {}", self.table)?;
         if self.ignores_default {
@@ -116,7 +127,7 @@ pub struct Uplink<'a> {
 }
 
 impl Uplink<'_> {
-    fn routes(&self) -> impl Iterator<Item = &Route> {
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
         self.link.routes.iter().chain(&self.link.advertised.routes)
     }
 
@@ -145,7 +156,12 @@ impl Uplink<'_> {
     }
 }
 
-fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
+/// Returns the ID of the routing table for the replies through `link`.
+pub(crate) fn table_of(link: &ObservedLink) -> u32 {
+    FIRST_TABLE.saturating_add(link.info.index)
+}
+
+pub(crate) fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
     let is_local = match prefix {
         IpNet::V4(prefix) => prefix.addr().is_link_local() || prefix.addr().is_broadcast(),
         IpNet::V6(_) => is_link_local(prefix),
@@ -162,7 +178,8 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
     let has_one_lan = uplinks.iter().filter(|uplink| uplink.is_lan).count() == 1;
     for uplink in uplinks {
         for ipv6 in [false, true] {
-            if observed.iter().any(|rule| rule.is_foreign && rule.from.addr().is_ipv6() == ipv6) {
+            let mut foreign = observed.iter().filter(|rule| rule.is_foreign && rule.from.addr().is_ipv6() == ipv6);
+            if foreign.any(|rule| OVERRULED_PRIORITIES.contains(&rule.priority)) {
                 continue;
             }
 
@@ -181,7 +198,7 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
 
             let Some(default) = uplink.default_route(ipv6) else { continue };
             let index = uplink.link.info.index;
-            let table = FIRST_TABLE.saturating_add(index);
+            let table = table_of(uplink.link);
             let own = rules(uplink, uplinks, table, ipv6);
             if !own.is_empty() {
                 let settings = RouteSettings { table: Some(table), ..default.settings };
@@ -193,10 +210,11 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
 
     // In this order, an interface's table never applies without the rules that limit it.
     ops.extend(desired.iter().filter(|rule| !observed.contains(rule)).copied().map(Op::AddRule));
-    let obsolete = observed.iter().rev().filter(|rule| !rule.is_foreign && !desired.contains(rule));
+    let obsolete =
+        observed.iter().rev().filter(|rule| !rule.is_foreign && !exposed::owns(rule) && !desired.contains(rule));
     ops.extend(obsolete.copied().map(Op::DelRule));
 
-    if desired.iter().any(|rule| rule.is_for_replies && rule.from.addr().is_ipv4()) {
+    if desired.iter().any(|rule| rule.mark.is_some() && rule.from.addr().is_ipv4()) {
         // The reverse path check otherwise ignores the mark.
         ops.push(Op::SetNamespaceSysctl(Sysctl::ipv4("src_valid_mark", "1")));
     }
@@ -247,7 +265,7 @@ fn rules(uplink: &Uplink<'_>, all: &[Uplink<'_>], table: u32, ipv6: bool) -> Vec
         if groups.len() == 1 {
             rules.push(Rule { ignored_group: groups.first().copied(), ..main });
         }
-        rules.push(Rule { is_for_replies: true, ..Rule::new(OWN_TABLE_PRIORITY, from, table) });
+        rules.push(Rule { mark: Some(MARK), ..Rule::new(OWN_TABLE_PRIORITY, from, table) });
     }
     rules
 }

@@ -77,6 +77,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         fixed: false,
         static_mac: false,
         fingerprint: 0,
+        exposed: None,
         identified: false,
         not_ready: false,
         learned: Vec::new(),

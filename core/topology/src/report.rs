@@ -77,7 +77,7 @@ fn endpoint(view: &EndpointView) -> Endpoint {
         urls: Vec::new(),
         network: view.network_id.clone(),
         host: view.host.clone(),
-        runtime: view.owner.as_ref().map(|owner| owner.runtime),
+        runtime: view.runtime(),
         addresses: view.addresses.iter().chain(learned).copied().collect(),
         mac: view.link_mac.or(view.mac),
         interface: view.link.clone(),

@@ -131,7 +131,7 @@ fn await_deletion(
 fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint, leases: Option<Leases>) -> Stop {
     let mut assignment = PreviousAssignment::of(endpoint, system::now());
     let sandbox = endpoint.attachment.sandbox.as_ref().map(ToString::to_string);
-    let is_container = endpoint.owner.is_some() || sandbox.is_some();
+    let is_container = endpoint.has_runtime() || sandbox.is_some();
     let reports_removal = endpoint.is_docker() || sandbox.is_some();
     let instance = sandbox.or(endpoint.container.id.as_ref().map(ToString::to_string));
 

@@ -70,6 +70,8 @@ pub struct JoinedLink {
     pub routes: Vec<Route>,
     /// Whether the runtime may provide its own default gateway if `routes` has no default route.
     pub allows_runtime_gateway: bool,
+    /// The container's name, if it is known and the network can leave the default route to a bridge.
+    pub may_use_bridge: Option<Name>,
 }
 
 pub(super) fn owner(endpoint: &str) -> Owner {
@@ -261,7 +263,10 @@ fn joined_link(cx: &Context, network: &Network, endpoint: &Endpoint, sandbox: &P
     }
 
     let allows_runtime_gateway = network.settings.driver.is_overlay() && !network.settings.internal;
-    JoinedLink { link, ifname: endpoint.ifname.clone(), routes, allows_runtime_gateway }
+    // A gateway container may be a VPN, which a bridge would bypass.
+    let is_plain_lan = plan::ports::is_supported(network) && network.settings.via.is_empty();
+    let may_use_bridge = endpoint.container.name.clone().filter(|_| is_plain_lan);
+    JoinedLink { link, ifname: endpoint.ifname.clone(), routes, allows_runtime_gateway, may_use_bridge }
 }
 
 /// Configures the sandbox of an endpoint whose link the runtime may have moved. Ignores unknown endpoints.

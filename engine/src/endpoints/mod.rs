@@ -15,6 +15,7 @@ pub(crate) mod bridge_ports;
 pub(crate) mod detach;
 pub(crate) mod driver_links;
 pub(crate) mod evicted;
+pub(crate) mod exposed;
 pub(crate) mod guards;
 pub(crate) mod permission;
 pub(crate) mod persist;

@@ -7,7 +7,7 @@ use ledger::{Holder, Reach};
 use model::request::EndpointSpec;
 use model::{
     AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, EndpointRoute,
-    ErrorCode, Labels, LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
+    ErrorCode, Labels, LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts, Runtime,
 };
 
 use crate::Error;
@@ -31,6 +31,8 @@ pub(crate) struct EndpointRequest {
     pub(crate) mac: Option<MacAddr>,
     pub(crate) ifname: Option<LinkName>,
     pub(crate) owner: Option<Owner>,
+    /// See [`Endpoint::exposed`].
+    pub(crate) exposed: Option<Runtime>,
     pub(crate) routes: Option<Vec<EndpointRoute>>,
     pub(crate) namespace_routes: Vec<NamespaceRoute>,
     pub(crate) options: EndpointOptions,
@@ -166,6 +168,7 @@ impl EndpointRequest {
             egress: Vec::new(),
             attachment,
             owner: self.owner,
+            exposed: self.exposed,
             ifname: self.ifname,
             routes: self.routes,
             namespace_routes: self.namespace_routes,
@@ -258,6 +261,10 @@ pub(crate) fn check_request(
     if let Some(mac) = request.mac {
         check_mac(registry, network, mac)?;
     }
+    if request.options.web_port.is_some() && !plan::ports::is_supported(network) {
+        let message = format!("option web_port requires a LAN network with port mappings, unlike {}", network.name);
+        return Err(Error::Invalid(ErrorCode::Unsupported, message));
+    }
     check_published(registry, network, request, attachment)?;
     check_duplicates(registry, network, name, request, attachment)
 }
@@ -326,7 +333,8 @@ fn check_duplicates(
 
     // A runtime may attach a container to one network several times. A manual repeat is almost always a mistake.
     let mut in_namespace = registry.endpoints.inside(&attachment.namespace).into_iter().filter(is_here);
-    if let Some(other) = in_namespace.find(|other| request.owner.is_none() || other.owner.is_none()) {
+    let is_manual = request.owner.is_none() && request.exposed.is_none();
+    if let Some(other) = in_namespace.find(|other| is_manual || !other.has_runtime()) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!(

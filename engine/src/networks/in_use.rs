@@ -34,7 +34,11 @@ fn describe_host(registry: &Registry, network: &Network, host: &HostId, names: &
     let target = if let [only] = names { only.as_str() } else { "CONTAINER" };
     let names = names.join(", ");
     if registry.this_host.as_ref().is_none_or(|(local_host, _)| local_host == host) {
-        return (format!("({names})"), "disconnect them first".to_owned());
+        let mut hint = "disconnect them first".to_owned();
+        if registry.endpoints.on(&network.id).iter().any(|endpoint| endpoint.exposed.is_some()) {
+            hint.push_str(", starting with `trunkline expose --undo --all`");
+        }
+        return (format!("({names})"), hint);
     }
 
     match registry.hosts.get(host) {

@@ -28,7 +28,7 @@
 //! |---|---|
 //! | This host | `host-id/`, `machine/`, `cloned/`, `dns-server/`, `egress/` |
 //! | Networks | `parent/`, `local-parent/`, `bridge-vlan/`, `updating/`, `origin/`, `merged/` |
-//! | Endpoints | `address/`, `sandbox/`, `evicted/` |
+//! | Endpoints | `address/`, `sandbox/`, `evicted/`, `expose/` |
 //! | DHCP | `lease/`, `lease6/`, `lan-settings/` |
 //! | Runtimes | `handoff/`, `runtime-pool/`, `runtime-network/` |
 //! | The shared store's copy | `cache/`, `cache-revision/`, `cache-complete/`, `known-epoch/`, `policy-fallback/` |

@@ -277,6 +277,8 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         namespace: endpoint.attachment.namespace.clone(),
         sandbox: sandbox.map(|s| s.name.to_string()),
         owner: endpoint.owner.clone(),
+        exposed: endpoint.exposed,
+        web_port: plan::ports::web_port(network, endpoint),
         gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),
         name_servers: plan::dns::servers(network),

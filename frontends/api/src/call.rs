@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use expose::view::{ExposeReport, ExposeRequest};
 use model::cluster::{
     ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest, TokenView,
 };
@@ -164,6 +165,16 @@ pub fn hosts() -> Call<Vec<HostView>> {
 /// Removes a host and releases its resources. With `force`, its containers may still be running.
 pub fn remove_host(reference: &str, force: bool) -> Call<Outcome> {
     call(Method::DELETE, format!("{}?force={force}", path::fill(path::HOST, reference)))
+}
+
+/// Lists the containers of Docker and Podman, and whether they are exposed.
+pub fn exposed() -> Call<ExposeReport> {
+    call(Method::GET, path::EXPOSE)
+}
+
+/// Changes which services are exposed. The daemon then attaches or detaches them in the background.
+pub fn expose(request: &ExposeRequest) -> Call<ExposeReport> {
+    post(path::EXPOSE, request)
 }
 
 /// Lists the network policies.

@@ -68,6 +68,8 @@ pub const CLUSTER_BACKUP: &str = "/v1/cluster/backup";
 pub const ENDPOINTS: &str = "/v1/endpoints";
 /// PATCH takes a [`model::request::EndpointUpdate`] and returns the container's [`model::view::EndpointView`]s.
 pub const ENDPOINT: &str = "/v1/endpoints/{reference}";
+/// GET returns an [`expose::view::ExposeReport`]. POST first applies an [`expose::view::ExposeRequest`].
+pub const EXPOSE: &str = "/v1/expose";
 /// GET lists the DNS names and addresses of all endpoints as [`model::view::NameView`]s.
 pub const NAMES: &str = "/v1/names";
 /// GET lists the sandboxes. POST takes a [`model::request::SandboxRequest`] and returns a [`model::view::SandboxView`].

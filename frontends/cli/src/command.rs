@@ -41,6 +41,16 @@ enum Command {
     /// If a step fails, nothing is changed. It is safe to repeat, and never modifies an existing network. After `docker
     /// network prune`, it restores the network and reconnects the stopped containers.
     Setup(setup::Args),
+    /// Give running services their own URLs on your LAN
+    ///
+    /// Each service gets an address from your router and a name such as `http://jellyfin.local`. No file is edited and
+    /// no container restarts. The choice survives updates and reboots. Without arguments, this command lists the
+    /// exposed services. If the network `lan` does not exist, it runs `trunkline setup` first.
+    ///
+    /// The new address accepts only the ports that the container publishes on all of the host's addresses. It bypasses
+    /// the host's firewall. The labels `trunkline.name`, `trunkline.port` and `trunkline.scheme` work like the flags,
+    /// and `trunkline.expose=false` opts out.
+    Expose(crate::expose::Args),
     /// Run the daemon
     ///
     /// The daemon manages networks and IP addresses and serves the API. Containers stay connected while it is stopped.
@@ -210,6 +220,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
 
     match cli.command {
         Command::Setup(args) => setup::run(&args, &session),
+        Command::Expose(args) => crate::expose::run(&args, &session),
         Command::Daemon(args) => daemon::run(&args, socket.as_deref()),
         Command::Dns(args) => dns::run(&args),
         Command::DockerRelay(flags) => daemon::run_relay(&flags, session.socket()),

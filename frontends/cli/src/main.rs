@@ -20,6 +20,7 @@ mod error;
 mod events;
 mod exec;
 mod explain;
+mod expose;
 mod filter;
 mod fit;
 mod gc;

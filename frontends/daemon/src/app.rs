@@ -24,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use crate::expose::Exposer;
 use crate::gossip::Membership;
 use crate::metrics::{Format, Latency, Metrics};
 use crate::public::{self, Redact, StatusCache};
@@ -38,6 +39,8 @@ pub(crate) struct App {
     pub(crate) membership: Option<Arc<Membership>>,
     /// The managed cluster, or `None` if the router is used without the daemon.
     pub(crate) managed: Option<Arc<cluster::Managed>>,
+    /// The state of `trunkline expose`, or `None` if the router is used without the daemon.
+    pub(crate) exposer: Option<Arc<Exposer>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) topology: Arc<crate::topology::Cache>,
     pub(crate) responders: Arc<Mutex<Responders>>,
@@ -83,6 +86,7 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::ROTATE_KEY, post(rotate_key)),
         (path::ENDPOINTS, get(endpoints)),
         (path::ENDPOINT, patch(update_endpoint)),
+        (path::EXPOSE, get(crate::expose::list).post(crate::expose::change)),
         (path::NAMES, get(names)),
         (path::SANDBOXES, get(sandboxes).post(create_sandbox)),
         (path::SANDBOX, get(sandbox).delete(remove_sandbox)),
@@ -122,6 +126,7 @@ impl App {
             engine,
             membership: None,
             managed: None,
+            exposer: None,
             metrics: Arc::default(),
             topology: Arc::default(),
             responders: Arc::default(),

@@ -5,6 +5,8 @@ mod configuration;
 pub(crate) mod describe;
 mod directory;
 mod host_gateway;
+mod host_ports;
+pub(crate) mod inventory;
 mod lost;
 pub(crate) mod names;
 mod notes;

@@ -6,6 +6,7 @@
 //! - `doctor` runs the tests behind `check`, `status` and the metrics.
 //! - `topology` builds the map of the cluster, and `viewer` serves it to the holders of the viewer token.
 //! - `docker`, `cni` and `rootless` handle requests from container runtimes.
+//! - `expose` follows the runtimes' containers, and gives the chosen ones an endpoint on the LAN.
 //! - `relay` is the separate process that holds Docker's plugin sockets. It and systemd follow the `heartbeat`.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `remote` sends typed queries to other hosts, and dispatches theirs. `capture` streams packets through it.
@@ -28,6 +29,7 @@ mod document;
 mod error;
 mod events;
 mod explain;
+mod expose;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gossip;

@@ -192,6 +192,8 @@ impl Redact for EndpointView {
             namespace: NamespaceId::default(),
             sandbox: self.sandbox,
             owner: None,
+            exposed: self.exposed,
+            web_port: self.web_port,
             gateways: self.gateways,
             routes: Vec::new(),
             name_servers: self.name_servers,

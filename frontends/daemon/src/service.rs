@@ -385,7 +385,9 @@ fn serve(
     }
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
 
-    let app = App { membership, managed: Some(managed.clone()), metrics, ..App::new(engine.clone(), stopping) };
+    let (exposer, exposing) = stop_on_error(&engine, crate::expose::start(Arc::clone(&engine), config))?;
+    let base = App::new(engine.clone(), stopping);
+    let app = App { membership, managed: Some(managed.clone()), exposer: Some(exposer), metrics, ..base };
     stop_on_error(&engine, managed.cluster.start(&engine, remote::Service(app.clone())))?;
     engine.attach_queries(Box::new(remote::EngineQueries(Arc::clone(managed))));
     let doctor =
@@ -404,7 +406,7 @@ fn serve(
     }
 
     // These threads hold references to the engine, and the store stays open until the last reference is dropped.
-    drop(docker_watcher);
+    drop((docker_watcher, exposing));
     join_thread(doctor);
     for thread in runtime.block_on(dns_feed).unwrap_or_default() {
         join_thread(thread);

@@ -193,7 +193,12 @@ pub(super) fn join(
         lookup.name_endpoint(&request.network, &request.endpoint);
     }
 
-    let link = engine.join_endpoint(&request.endpoint, Path::new(&request.sandbox))?;
+    let mut link = engine.join_endpoint(&request.endpoint, Path::new(&request.sandbox))?;
+    if let Some((lookup, name)) = lookup.zip(link.may_use_bridge.as_ref())
+        && lookup.needs_bridge(name)
+    {
+        link.routes.retain(|route| route.destination.prefix_len() > 0);
+    }
     let join = join_response(link);
     tracing::debug!(%kind, endpoint = request.endpoint, answered = ?join);
     Ok(response(&join))

@@ -96,6 +96,9 @@ pub trait Lookup {
     /// Returns the port mappings of the container `name`, or none if they are unknown. Works while Docker boots.
     fn published_ports(&self, name: &Name) -> Vec<PublishedPorts>;
 
+    /// Returns whether the container `name` must keep its default route on a bridge. Works while Docker boots.
+    fn needs_bridge(&self, name: &Name) -> bool;
+
     /// Records the name of an endpoint's container if it is still unknown, and its labels if policies need them.
     fn name_endpoint(&self, network: &str, endpoint: &str);
 }

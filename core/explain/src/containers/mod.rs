@@ -85,7 +85,7 @@ pub(crate) fn details(case: &Case<'_>, side: &Side<'_>) -> Option<Found> {
     }
 
     let endpoint = side.endpoint()?;
-    let runtime = endpoint.owner.as_ref()?.runtime;
+    let runtime = endpoint.runtime()?;
     let id = endpoint.container.id.as_ref()?;
     if runtime == Runtime::Cni || endpoint.container.rootless {
         return None;

@@ -27,6 +27,8 @@ fn endpoint(n: u8) -> EndpointView {
         container: Default::default(),
         labels: Default::default(),
         identity_unknown: false,
+        exposed: None,
+        web_port: None,
         not_ready: false,
         network_id: NetworkId::from_entropy([9; 32]),
         network: "app".into(),

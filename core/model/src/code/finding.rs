@@ -163,6 +163,10 @@ finding_codes! {
         ContainerStartFailed = "container_start_failed",
             "Docker or Podman could not start a container, because it could not be attached to a network.",
             "Correct the cause that the message describes, then start the container, or remove it.";
+        ExposeFailed = "expose_failed",
+            "A service that `trunkline expose` should give a URL has none. Its ports on the host are not affected.",
+            "Correct the cause that the message describes. The daemon keeps trying.",
+            caused_by: [PARENT];
         ContainerNetworkLost = "container_network_lost",
             "A container runs without one of its networks, which Docker removed from it after a failed start.",
             "Correct the cause that the message describes. The daemon then connects the container again.";
@@ -384,6 +388,9 @@ finding_codes! {
             "A macvlan or ipvlan container's published port is not available on the host, or not at all.",
             "Connect to the container's own address. For a port on the host, give a bridge network the default route.",
             severity: Warning;
+        InvalidLabel = "invalid_label",
+            "A container's `trunkline.port`, `trunkline.scheme` or `trunkline.name` label has an invalid value.",
+            "Correct the label, and recreate the container.";
         HostAccessShadowed = "host_access_shadowed",
             "The host reaches a container through a macvlan interface of your own instead of `host_access`.",
             "Run the command in the hint, and remove that interface from the host's configuration.",

@@ -7,9 +7,10 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::check::Health;
+use crate::web::WebPort;
 use crate::{
     Container, EndpointId, EndpointRoute, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
-    PublishedPorts, Resolver, SandboxId, SandboxStatus, Timestamp,
+    PublishedPorts, Resolver, Runtime, SandboxId, SandboxStatus, Timestamp,
 };
 
 /// An endpoint: the attachment of a container or network namespace to a network.
@@ -64,6 +65,13 @@ pub struct EndpointView {
     pub sandbox: Option<String>,
     /// Container that owns the endpoint, if a container runtime created it.
     pub owner: Option<Owner>,
+    /// The container's runtime, if `trunkline expose` attached it. Such an endpoint accepts only its published ports,
+    /// and sends only replies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposed: Option<Runtime>,
+    /// The container's port to which its URL on the LAN leads, from a label, an option or a mapping of port 80 or 443.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub web_port: Option<WebPort>,
     /// Gateways of the endpoint's subnets, in the order of `addresses`. Subnets without a gateway are skipped.
     pub gateways: Vec<IpAddr>,
     /// Routes through the endpoint's interface.
@@ -113,14 +121,29 @@ impl EndpointView {
         self.addresses.iter().chain(&self.advertised).map(IpNet::addr)
     }
 
+    /// Returns the runtime of the endpoint's container.
+    pub fn runtime(&self) -> Option<Runtime> {
+        self.owner.as_ref().map(|owner| owner.runtime).or(self.exposed)
+    }
+
+    /// Returns the URL of its `web_port`, with its best `.local` name or else its first address.
+    pub fn url(&self) -> Option<String> {
+        let scheme = self.web_port?.scheme;
+        Some(match (self.mdns_names.first(), self.ips().next()?) {
+            (Some(name), _) => format!("{scheme}://{name}"),
+            (None, IpAddr::V4(address)) => format!("{scheme}://{address}"),
+            (None, IpAddr::V6(address)) => format!("{scheme}://[{address}]"),
+        })
+    }
+
     /// Returns whether both endpoints belong to one container.
     pub fn is_same_container(&self, other: &Self) -> bool {
         if self.host != other.host {
             return false;
         }
 
-        // Redacted views and the records of other hosts may lack the namespace.
-        if self.namespace.inode == 0 {
+        // Redacted views and the records of other hosts may lack the namespace. Exposed containers may share one.
+        if self.namespace.inode == 0 || (self.exposed.is_some() && other.exposed.is_some()) {
             return self.name == other.name && self.container.id == other.container.id;
         }
         self.namespace == other.namespace

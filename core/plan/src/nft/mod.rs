@@ -15,6 +15,7 @@ pub mod docker_dns;
 pub mod docker_ports;
 pub mod egress;
 mod element;
+pub mod exposed;
 pub mod host_access;
 pub mod lan_access;
 pub mod mss_clamp;

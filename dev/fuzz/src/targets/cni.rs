@@ -72,6 +72,8 @@ fn endpoint() -> EndpointView {
         labels: Default::default(),
         mdns_names: Vec::new(),
         identity_unknown: false,
+        exposed: None,
+        web_port: None,
         not_ready: false,
         container: model::Container::default(),
         network_id: NetworkId::from_entropy([2; 32]),

@@ -60,7 +60,7 @@ pub(super) fn restricted_spec(
     }
 
     let Container { id, name, hostname, .. } = given.container.clone();
-    let EndpointOptions { bandwidth, metric, .. } = given.options;
+    let EndpointOptions { bandwidth, metric, web_port, web_scheme, .. } = given.options;
     let namespace = Some(Name::new(NameKind::Endpoint, &account.namespace())?);
     Ok(EndpointSpec {
         ip: given.ip.clone(),
@@ -69,7 +69,7 @@ pub(super) fn restricted_spec(
         owner: Some(owner_for(account, owner)?),
         routes: given.routes.clone(),
         namespace_routes: given.namespace_routes.clone(),
-        options: EndpointOptions { bandwidth, metric, ..EndpointOptions::default() },
+        options: EndpointOptions { bandwidth, metric, web_port, web_scheme, ..EndpointOptions::default() },
         publish: given.publish.clone(),
         aliases: given.aliases.clone(),
         container: Container { id, name, namespace, group: None, hostname, rootless: true, net_admin: false },
@@ -79,7 +79,7 @@ pub(super) fn restricted_spec(
 
 /// Describes the first setting in `given` that only root may choose.
 fn forbidden_action(network: &Network, given: &EndpointSpec) -> Option<&'static str> {
-    let EndpointOptions { bandwidth, labels, metric: _, ip, vendor_class } = &given.options;
+    let EndpointOptions { bandwidth, labels, metric: _, ip, vendor_class, web_port: _, web_scheme: _ } = &given.options;
     let limits = network.settings.bandwidth;
     let routes = given.routes.as_ref().map_or(0, Vec::len) + given.namespace_routes.len();
     let translating = given.publish.iter().filter(|ports| ports.host != ports.endpoint);

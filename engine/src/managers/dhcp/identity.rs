@@ -89,8 +89,10 @@ impl FreeClients<'_> {
     }
 
     fn derive(&self, holder: &Holder) -> Option<MacAddr> {
-        // An endpoint without a runtime is identified by its own name.
-        holder.runtime?;
+        // An endpoint outside of a runtime's container is identified by its own name.
+        if holder.runtime.is_none() && holder.container.id.is_none() {
+            return None;
+        }
         self.if_free(dhcp::stable_mac(self.host, &self.network.name, &holder.identity()?))
     }
 

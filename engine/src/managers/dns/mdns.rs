@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use model::mdns::{self, MdnsEndpoint, MdnsName, MdnsStatus, SUFFIX};
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, Network};
+use model::{Endpoint, EndpointId, FindingCode, Name, Network};
 
 use crate::cluster::sync::trust;
 use crate::context::Context;
@@ -121,11 +121,14 @@ fn conflict(
         ));
     }
 
+    if has_exposed_name(endpoint, status) {
+        return None;
+    }
     match container {
         // Many projects have a service called `web` or `db`, so another name settles the matter.
         Some(_) if mdns::is_service(endpoint, label) && holds_chosen_name(endpoint, status) => None,
-        Some(name) => Some(name_is_taken(label, &format!("container {name}"))),
-        None => Some(name_is_taken(label, &format!("the device at {address}"))),
+        Some(name) => Some(name_is_taken(endpoint, label, &format!("container {name}"))),
+        None => Some(name_is_taken(endpoint, label, &format!("the device at {address}"))),
     }
 }
 
@@ -135,16 +138,20 @@ fn conflict_with_host(cx: &Context, endpoint: &Endpoint, status: &MdnsStatus) ->
     // Monitoring programs get the host's name only in order to display it.
     let is_only_hostname = hostname_label(endpoint).as_ref() == Some(&label)
         && endpoint.aliases.iter().all(|alias| !alias.as_str().eq_ignore_ascii_case(&label));
-    if is_only_hostname || holds_chosen_name(endpoint, status) {
+    if is_only_hostname || has_exposed_name(endpoint, status) || holds_chosen_name(endpoint, status) {
         return None;
     }
-    Some(name_is_taken(&label, "this host"))
+    Some(name_is_taken(endpoint, &label, "this host"))
 }
 
-fn name_is_taken(label: &str, holder: &str) -> String {
+fn name_is_taken(endpoint: &Endpoint, label: &str, holder: &str) -> String {
+    let means = match endpoint.exposed {
+        Some(_) => format!("`trunkline expose {} --name {label}-2`", endpoint.display_name()),
+        None => "a hostname, a network alias or another service name".to_owned(),
+    };
     format!(
         "{label}{SUFFIX} belongs to {holder}, so this container does not have that name; hint: give it a name of its \
-         own with a hostname, a network alias or another service name"
+         own with {means}"
     )
 }
 
@@ -163,4 +170,9 @@ fn holds_chosen_name(endpoint: &Endpoint, status: &MdnsStatus) -> bool {
         hostname.is_some_and(|hostname| label.eq_ignore_ascii_case(hostname))
             || !label.eq_ignore_ascii_case(&endpoint.display_name())
     })
+}
+
+/// Returns whether an exposed endpoint holds the name in its URL. Its other names are only a convenience.
+fn has_exposed_name(endpoint: &Endpoint, status: &MdnsStatus) -> bool {
+    endpoint.exposed.is_some() && endpoint.aliases.first().map(Name::as_str) == status.held.first().map(String::as_str)
 }

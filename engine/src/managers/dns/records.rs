@@ -32,7 +32,10 @@ impl DnsManager {
         let mdns = mdns::is_enabled(registry, network).then(|| self.mdns_record(cx, endpoint, &addresses));
         let availability = self.availability(endpoint);
         let is_local = registry.endpoints.contains_key(&endpoint.id);
-        let sandbox = if is_local && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
+        let sandbox = if endpoint.exposed.is_some() {
+            // The container cannot connect through this endpoint, so it must not see the network's names.
+            None
+        } else if is_local && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
             Some(endpoint.attachment.namespace.clone())
         } else {
             // A redirect starts before Docker has moved the interface.
@@ -117,6 +120,11 @@ fn group_name(container: &Container) -> Option<String> {
 /// Returns the dotted names that were not chosen as DNS names by someone who controls the host: the names of pods,
 /// jobs and groups, which any tenant can choose, and hostnames. They could otherwise shadow public names.
 fn restricted_names(endpoint: &Endpoint) -> Vec<String> {
+    // Exposing a service must not change where any other container's short names lead.
+    if endpoint.exposed.is_some() {
+        return endpoint.aliases.iter().map(Name::to_string).collect();
+    }
+
     let container = &endpoint.container;
     let is_pod = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Cni);
 

@@ -18,7 +18,7 @@ impl DnsManager {
     pub(crate) fn resolver(&self, registry: &Registry, endpoints: &[&Endpoint]) -> Resolver {
         let attached: Vec<_> = endpoints
             .iter()
-            .filter(|endpoint| registry.endpoints.contains_key(&endpoint.id))
+            .filter(|endpoint| endpoint.exposed.is_none() && registry.endpoints.contains_key(&endpoint.id))
             .filter_map(|endpoint| Some((registry.networks.get(&endpoint.network)?, *endpoint)))
             .collect();
 

@@ -14,7 +14,7 @@ fn workload(endpoint: &Endpoint) -> Workload {
     let name = if container.rootless {
         // Any user can choose any name, so it counts only as `USER/NAME`.
         endpoint.display_name()
-    } else if endpoint.owner.is_some()
+    } else if endpoint.has_runtime()
         && let Some(name) = &container.name
     {
         name.to_string()

@@ -119,10 +119,13 @@ impl PortManager {
 
     /// Updates the tables in a sandbox, which may have another network or another IPv6 prefix.
     fn follow_sandbox(&self, cx: &Context, namespace: &NamespaceId) {
-        let inside: Vec<EndpointId> =
-            cx.registry.lock().endpoints.inside(namespace).iter().map(|endpoint| endpoint.id.clone()).collect();
-        for id in &inside {
-            self.refresh(cx, id);
+        let inside: Vec<Endpoint> = cx.registry.lock().endpoints.inside(namespace).into_iter().cloned().collect();
+        for endpoint in &inside {
+            if endpoint.exposed.is_some() {
+                // A VPN client may flush all rules before it brings up its tunnel.
+                cx.nftables.repair(&Owner::Endpoint(endpoint.id.clone()));
+            }
+            self.refresh(cx, &endpoint.id);
         }
     }
 
@@ -176,9 +179,10 @@ impl PortManager {
 /// Returns whether the endpoint can need a table, or may have one from before its runtime described it.
 fn may_have_table(network: &Network, endpoint: &Endpoint) -> bool {
     let Exposure { filters_internet, blocks_routing, .. } = Exposure::of(network, endpoint);
-    let has_mappings = ports::is_supported(network) && !endpoint.published.is_empty();
+    let has_mappings =
+        ports::is_supported(network) && (!endpoint.published.is_empty() || endpoint.web_port().is_some());
     let is_router = !network.settings.driver.is_overlay() && endpoint.container.net_admin;
-    has_mappings || filters_internet || blocks_routing || is_router
+    has_mappings || filters_internet || blocks_routing || is_router || endpoint.exposed.is_some()
 }
 
 /// Plans a local endpoint, together with the other networks of its container and the other containers of its project.

@@ -1,6 +1,7 @@
 //! Warns about port mappings that do not do what they would on a bridge.
 
 use model::view::Finding;
+use model::web::UrlSettings;
 use model::{Endpoint, FindingCode, Network, PublishedPorts};
 use plan::{ObservedKind, ports};
 
@@ -12,12 +13,14 @@ use crate::endpoints::sandbox::SandboxLinks;
 /// Reports the published ports that are not where their users may expect them. Runtimes show no warnings of plugins.
 pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
     let registry = cx.registry.lock();
-    let publishing = registry.endpoints.values().filter(|endpoint| !endpoint.published.is_empty());
+    // An exposed container keeps its ports on the host, and has its labels checked before it gets an endpoint.
+    let attached = || registry.endpoints.values().filter(|endpoint| endpoint.exposed.is_none());
+    let mut found: Vec<Finding> = attached().filter_map(invalid_label).collect();
+    let publishing = attached().filter(|endpoint| !endpoint.published.is_empty());
     let endpoints: Vec<(Network, Endpoint)> =
         publishing.filter_map(|endpoint| registry.endpoint_with_network(&endpoint.id)).collect();
     drop(registry);
 
-    let mut found = Vec::new();
     for (network, endpoint) in endpoints.iter().filter(|(network, _)| !network.settings.driver.is_overlay()) {
         // Other checks report a sandbox that cannot be inspected.
         let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
@@ -28,6 +31,12 @@ pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn invalid_label(endpoint: &Endpoint) -> Option<Finding> {
+    let error = UrlSettings::of_labels(&endpoint.options.labels).err()?;
+    let problem = format!("its URL labels have no effect: {error}; hint: correct the label and recreate the container");
+    Some(findings::endpoint_finding(FindingCode::InvalidLabel, endpoint, problem))
 }
 
 /// Describes the ports of a macvlan or ipvlan endpoint that no network publishes on the host, if that is surprising.
@@ -75,8 +84,12 @@ fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks, i
     }
 
     // Docker connects a container's networks in a random order, and binds the ports if the bridge comes first.
-    let hint = "replace its bridge with an internal network, or Docker will sometimes fail to start it when one of \
-                these ports is in use on the host; if you do need them on the host, give the bridge the default route";
+    let hint = if endpoint.web_port().is_some() {
+        advice
+    } else {
+        "name its web port with the label trunkline.port, and keep in `ports` only what the host should publish; until \
+         then, Docker sometimes fails to start it when one of these ports is in use on the host"
+    };
     has_bridge.then(|| {
         format!(
             "its ports are published at {address} but not on the host, because network {} has its default route; \

@@ -27,6 +27,7 @@ pub(super) fn protect_subnets(cx: &Context, endpoint: &Endpoint) -> Result<(), E
     let siblings = registry.endpoints.inside(&endpoint.attachment.namespace);
     let accepts_ra = siblings
         .iter()
+        .filter(|sibling| sibling.exposed.is_none())
         .filter_map(|sibling| registry.networks.get(&sibling.network))
         .any(|network| network.settings.accept_ra);
     if !accepts_ra {
@@ -96,6 +97,7 @@ pub(super) fn repairs(cx: &Context, event: &KernelEvent) -> Vec<Repair> {
     let networks = registry.ready_networks().filter(|network| network.settings.accept_ra);
     networks
         .flat_map(|network| registry.ready_endpoints(&network.id))
+        .filter(|endpoint| endpoint.exposed.is_none())
         .map(|endpoint| Repair::Endpoint(endpoint.id))
         .collect()
 }

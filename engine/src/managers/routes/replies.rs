@@ -1,5 +1,5 @@
 //! Keeps the rules of [`plan::replies`] in each sandbox that has a LAN interface and another network, and
-//! those of [`plan::host_gateway`].
+//! those of [`plan::host_gateway`] and [`plan::exposed`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use kernel::Netns;
 use model::{Endpoint, NamespaceId, Network};
+use plan::exposed::ExposedLink;
 use plan::nft::Table;
 use plan::replies::{self, Uplink};
 use plan::{LinkTag, ObservedKind, ObservedLink, Op, Route};
@@ -114,15 +115,20 @@ fn converge(
     let mut links = cx.kernel.observe(netns, None)?;
     // The other links are the container's own, such as its tunnels.
     links.retain(|link| link.info.up && link.info.lower_elsewhere);
-    links.truncate(replies::LIMIT);
+    links.truncate(replies::LIMIT + attached.iter().filter(|(_, endpoint)| endpoint.exposed.is_some()).count());
 
     let mut uplinks = Vec::new();
+    let mut exposed = Vec::new();
     // The caller's interface may be gone.
     let mut tag = LinkTag::of(caller.id.as_str());
     for link in &links {
         let owner = attached.iter().find(|(_, endpoint)| link.info.has_tag(LinkTag::of(endpoint.id.as_str())));
         if let Some((network, endpoint)) = owner {
             tag = LinkTag::of(endpoint.id.as_str());
+            if endpoint.exposed.is_some() {
+                exposed.push(ExposedLink::new(network, endpoint, link));
+                continue;
+            }
             let mut offered = plan::routes(network, endpoint);
             offered.retain(|route| route.settings.table.is_none());
             let host_gateways = host_gateway::addresses(&cx.registry.lock(), network, endpoint);
@@ -137,7 +143,8 @@ fn converge(
         }
     }
 
-    let ops = replies::delta(&uplinks, &cx.kernel.routing_rules(netns)?);
+    let rules = cx.kernel.routing_rules(netns)?;
+    let mut ops = replies::delta(&uplinks, &rules);
     let namespace = &caller.attachment.namespace;
     // Without root, a container could otherwise choose the addresses in the host's table.
     if !caller.has_user_namespace() {
@@ -150,6 +157,8 @@ fn converge(
         let table = Table { is_needed, ..plan::nft::replies::container() };
         declare(cx, &Owner::Routing(namespace.clone()), netns, table);
     }
+
+    ops.extend(plan::exposed::delta(&exposed, &uplinks, &rules));
     if !ops.is_empty() {
         cx.kernel.apply(netns, tag, &ops)?;
     }

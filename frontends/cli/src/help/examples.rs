@@ -5,8 +5,8 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     (
         "trunkline",
         r"
-# Create and test the network `lan` for Docker and Podman
-trunkline setup
+# Give every running service a URL on the LAN
+trunkline expose --all
 
 # Show the containers and their addresses
 trunkline status
@@ -28,6 +28,21 @@ trunkline setup --parent eth0.20 --name iot
 
 # Share the host's MAC address, if a hypervisor blocks others
 trunkline setup --driver ipvlan",
+    ),
+    (
+        "expose",
+        r"
+# Give every service a URL, including those that you add later
+trunkline expose --all
+
+# Show what that would do
+trunkline expose --all --dry-run
+
+# Expose one service, and correct its name and port
+trunkline expose jellyfin --name movies --port 8096
+
+# Stop exposing it
+trunkline expose --undo jellyfin",
     ),
     (
         "daemon",

@@ -18,7 +18,7 @@ use crate::command::Cli;
 
 /// The commands that `trunkline --help` describes, under their headings. A new user needs only the first group.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Getting started", &["setup", "status", "check", "explain"]),
+    ("Getting started", &["expose", "setup", "status", "check", "explain"]),
     ("Everyday commands", &["network", "endpoint", "policy", "stats", "web", "cluster"]),
 ];
 

@@ -8,7 +8,7 @@ use super::runtime::Runtime;
 use crate::cluster::with_progress;
 use crate::error::Error;
 use crate::output;
-use crate::run::signals::Signals;
+use crate::run::signals::{self, Signals};
 use crate::session::Session;
 
 /// The changes of this run.
@@ -44,6 +44,12 @@ impl Changes {
 
     pub(super) fn record_runtime_network(&mut self, runtime: Runtime, name: &str) {
         self.runtime_networks.push((runtime, name.to_owned()));
+    }
+
+    /// Keeps the changes, and lets later signals end the process again.
+    pub(super) fn keep(self) {
+        while self.signals.next().is_some() {}
+        signals::unblock();
     }
 
     /// Prints `error`, removes everything that this run created, and returns the exit code.

@@ -37,7 +37,7 @@ use crate::error::Error;
 use crate::output::{self, TextOrJson};
 use crate::session::Session;
 
-const DEFAULT_NAME: &str = "lan";
+const DEFAULT_NAME: &str = expose::DEFAULT_NETWORK;
 /// Time for another host's network to reach this one.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -88,6 +88,38 @@ impl Args {
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
+    let report = match set_up_or_roll_back(args, session)? {
+        Ok(report) => report,
+        Err(code) => return Ok(code),
+    };
+    if args.format == TextOrJson::Json {
+        output::json(&report)?;
+        return Ok(0);
+    }
+
+    report.print()?;
+    let offered = if report.mdns { crate::expose::offer(session, &report.network, !args.dry_run)? } else { None };
+    let has_stopped_containers = report.runtimes.iter().any(|runtime| !runtime.reconnected.is_empty());
+    if offered.is_none() || args.dry_run || has_stopped_containers {
+        output::line(&format!("\n{}", report.next_step()))?;
+    }
+    Ok(offered.unwrap_or(0))
+}
+
+/// Creates the default network, and leaves standard output to `trunkline expose`.
+pub(crate) fn run_for_expose(session: &Session) -> Result<u8, Error> {
+    let args = Args { parent: None, driver: None, name: DEFAULT_NAME.into(), dry_run: false, format: TextOrJson::Text };
+    match set_up_or_roll_back(&args, session)? {
+        Ok(report) => {
+            report.print_briefly();
+            Ok(0)
+        }
+        Err(code) => Ok(code),
+    }
+}
+
+/// Returns the report, or the exit code of a failure that has been printed and undone.
+fn set_up_or_roll_back(args: &Args, session: &Session) -> Result<Result<Report, u8>, Error> {
     Name::new(NameKind::Network, &args.name)?;
     if !rustix::process::geteuid().is_root() {
         return Err(failure(ErrorCode::PermissionDenied, "setup requires root; hint: run the command with sudo"));
@@ -95,16 +127,13 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let _lock = lock(session)?;
 
     let mut changes = Changes::new()?;
-    let report = match set_up(args, session, &mut changes) {
-        Ok(report) => report,
-        Err(error) => return Ok(changes.roll_back(session, error)),
-    };
-
-    match args.format {
-        TextOrJson::Json => output::json(&report)?,
-        TextOrJson::Text => report.print()?,
+    match set_up(args, session, &mut changes) {
+        Ok(report) => {
+            changes.keep();
+            Ok(Ok(report))
+        }
+        Err(error) => Ok(Err(changes.roll_back(session, error))),
     }
-    Ok(0)
 }
 
 /// Waits for any other run on this host, which could otherwise roll back a network that this one has reported.

@@ -24,7 +24,7 @@ pub(super) struct Report {
     /// The network's name in the container runtimes.
     name: String,
     /// The name of the Trunkline network, which differs only if a runtime's existing network selects another one.
-    network: String,
+    pub(super) network: String,
     dry_run: bool,
     /// Whether the Trunkline network was created, or would be.
     pub(super) created: bool,
@@ -33,7 +33,7 @@ pub(super) struct Report {
     /// The LAN's IPv4 subnet.
     subnet: Option<IpNet>,
     /// Whether containers get `.local` names.
-    mdns: bool,
+    pub(super) mdns: bool,
     /// The result of the test, or `None` if there was none or it failed.
     pub(super) test: Option<TestResult>,
     pub(super) runtimes: Vec<RuntimeReport>,
@@ -106,14 +106,30 @@ impl Report {
         for warning in &self.warnings {
             output::warn(warning);
         }
-        output::line(&format!("\n{}", self.next_step()))
+        Ok(())
+    }
+
+    /// Prints only what a user of `trunkline expose` needs to know, on standard error.
+    pub(super) fn print_briefly(&self) {
+        output::note(&format!("Created network {}: {}.", self.name, self.lan()));
+        for note in &self.notes {
+            output::note(note);
+        }
+        for warning in &self.warnings {
+            output::warn(warning);
+        }
+        output::note("");
+    }
+
+    fn lan(&self) -> String {
+        let subnet = self.subnet.map_or_else(|| "unknown subnet".to_owned(), |subnet| subnet.to_string());
+        let driver = self.driver.map(|driver| driver.to_string()).unwrap_or_default();
+        format!("{subnet} on {}, with {driver}", self.parent)
     }
 
     fn summary(&self) -> Vec<(&'static str, String)> {
-        let Self { name, network, parent, .. } = self;
-        let subnet = self.subnet.map_or_else(|| "unknown subnet".to_owned(), |subnet| subnet.to_string());
-        let driver = self.driver.map(|driver| driver.to_string()).unwrap_or_default();
-        let mut lines = vec![("LAN", format!("{subnet} on {parent}, with {driver}"))];
+        let Self { name, network, .. } = self;
+        let mut lines = vec![("LAN", self.lan())];
         if let Some(test) = &self.test {
             lines.push(("Test", describe_test(test)));
         }
@@ -144,7 +160,7 @@ impl Report {
         }
     }
 
-    fn next_step(&self) -> String {
+    pub(super) fn next_step(&self) -> String {
         let Self { name, network, .. } = self;
         if self.dry_run {
             return "Nothing was changed. To apply this and test the network, omit --dry-run.".into();
@@ -164,14 +180,14 @@ impl Report {
         if first.runtime == Runtime::Podman {
             return format!(
                 "Next, start a container:\n\n\
-                 sudo podman run -d --name jellyfin --network {name} -p 80:8096 docker.io/jellyfin/jellyfin\n\n\
+                 sudo podman run -d --name jellyfin --network {name}:web_port=8096 docker.io/jellyfin/jellyfin\n\n\
                  Then{place} open {url}"
             );
         }
         format!(
             "Next, save this as compose.yaml, and run `sudo docker compose up -d`:\n\n\
              services:\n  \
-               jellyfin: {{ image: jellyfin/jellyfin, networks: [{name}], ports: [\"80:8096\"] }}\n\
+               jellyfin: {{ image: jellyfin/jellyfin, networks: [{name}], labels: [trunkline.port=8096] }}\n\
              networks: {{ {name}: {{ external: true }} }}\n\n\
              Then{place} open {url}"
         )

@@ -146,7 +146,7 @@ fn network_mode(runtime: Runtime, mode: &str) -> NetworkMode {
 }
 
 /// Parses a port such as `80/tcp`.
-fn parse_port(text: &str) -> Option<(PortProtocol, u16)> {
+pub(super) fn parse_port(text: &str) -> Option<(PortProtocol, u16)> {
     let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     Some((protocol.parse().ok()?, port.parse().ok()?))
 }

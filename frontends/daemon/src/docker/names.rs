@@ -49,6 +49,8 @@ pub(crate) struct DockerNames {
     pub(super) data_root: DataRoot,
     /// The labels that each container shares with its image, which only the API reveals, by the container's ID.
     pub(super) inherited_labels: Notes<BTreeMap<String, String>>,
+    /// The bridges that can publish each container's ports, by the container's ID. See [`super::host_ports`].
+    pub(super) bridges: Notes<Vec<String>>,
     /// The IDs of the containers that Docker removes when they stop.
     auto_removed: Mutex<BTreeSet<String>>,
     /// The IDs of the containers with port mappings, for which it matters what other networks they are on.
@@ -68,6 +70,7 @@ impl DockerNames {
             starts: Starts::load(state_dir),
             data_root: DataRoot::default(),
             inherited_labels: Notes::new(state_dir.join("docker-labels")),
+            bridges: Notes::new(state_dir.join("docker-bridges")),
             auto_removed: Mutex::default(),
             publishing: Mutex::default(),
         };
@@ -223,6 +226,7 @@ impl DockerNames {
     pub(super) fn container_removed(&self, id: &str) {
         self.publishing.lock().remove(id);
         self.inherited_labels.remove(id);
+        self.bridges.remove(id);
         let is_automatic = self.auto_removed.lock().remove(id);
         self.engine.container_removed(id, is_automatic);
     }
@@ -256,7 +260,7 @@ impl DockerNames {
     }
 
     /// Runs `lookup` for a plugin request, unless Docker is booting or has stopped responding.
-    fn try_lookup<T: Default>(&self, lookup: impl FnOnce() -> io::Result<T>) -> T {
+    pub(super) fn try_lookup<T: Default>(&self, lookup: impl FnOnce() -> io::Result<T>) -> T {
         let result = if self.client.is_stalled() || self.client.is_booting() { Ok(T::default()) } else { lookup() };
         // The channel is closed only during shutdown.
         let _ = self.watcher.send(Message::DockerActive);
@@ -341,6 +345,10 @@ impl docker::Lookup for DockerNames {
 
     fn published_ports(&self, name: &Name) -> Vec<PublishedPorts> {
         self.read_container(name).map(|found| found.host_config.published_ports()).unwrap_or_default()
+    }
+
+    fn needs_bridge(&self, name: &Name) -> bool {
+        self.read_container(name).is_some_and(|found| super::host_ports::needs_bridge(self, &found))
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {

@@ -106,6 +106,15 @@ impl ContainerDetails {
         published_ports(&bindings)
     }
 
+    /// Returns the ports that the runtime itself publishes on the host, or those that it is configured to.
+    pub(super) fn host_ports(&self) -> Vec<PublishedPorts> {
+        if self.is_running() {
+            published_ports(&self.network_settings.ports)
+        } else {
+            self.host_config.published_ports()
+        }
+    }
+
     /// Returns whether the container's health check passes, or `None` if it has none.
     pub(super) fn is_healthy(&self) -> Option<bool> {
         match self.state.health.status.as_str() {
@@ -203,6 +212,11 @@ impl HostConfig {
         self.privileged || has_all || lists(&self.cap_add, "NET_ADMIN")
     }
 
+    /// Returns whether any port is to be published, even if Docker chooses its number on the host.
+    pub(super) fn has_port_bindings(&self) -> bool {
+        !self.port_bindings.is_empty()
+    }
+
     /// Returns the port mappings. See [`PublishedPorts::of_docker`].
     pub(super) fn published_ports(&self) -> Vec<PublishedPorts> {
         published_ports(&self.port_bindings)
@@ -246,6 +260,8 @@ struct RestartPolicy {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ContainerConfig {
     pub(super) hostname: String,
+    /// The name of the image.
+    pub(super) image: String,
     /// Keyed by the port, such as `80/tcp`.
     #[serde(deserialize_with = "or_empty")]
     pub(super) exposed_ports: BTreeMap<String, serde::de::IgnoredAny>,

@@ -233,6 +233,7 @@ impl Work {
         self.names.engine.containers_missing(&removed);
         for id in &noted {
             self.names.inherited_labels.remove(id);
+            self.names.bridges.remove(id);
         }
 
         self.containers.extend(self.names.failed_starts.ids());

@@ -41,7 +41,8 @@ impl<'a> Container<'a> {
     /// explain a finding with `code`.
     pub(super) fn open(round: &'a Round<'a>, test: &'static str, code: FindingCode, id: &str) -> Option<Self> {
         let (network, endpoint) = round.endpoint(id)?;
-        if round.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
+        // An exposed endpoint sends only replies.
+        if endpoint.exposed.is_some() || round.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
             return None;
         }
 

@@ -1,6 +1,7 @@
 //! The parameters, bodies and status codes of each API operation.
 
 use api::path;
+use expose::view::{ExposeReport, ExposeRequest};
 use model::cluster::{
     ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest, TokenView,
 };
@@ -29,6 +30,7 @@ pub(super) fn describe(api: &mut Builder) {
     endpoints(api);
     sandboxes(api);
     hosts(api);
+    exposed(api);
     policies(api);
     encryption(api);
     cluster(api);
@@ -229,6 +231,16 @@ fn hosts(api: &mut Builder) {
 
     api.operation("get", path::PARENTS, "listParents", "List parent interfaces")
         .response::<Vec<ParentView>>(200, "The interfaces on this host that can be used as a parent.");
+}
+
+fn exposed(api: &mut Builder) {
+    api.operation("get", path::EXPOSE, "listExposed", "List the containers, and whether they are exposed")
+        .response::<ExposeReport>(200, "The containers of Docker and Podman on this host.");
+
+    api.operation("post", path::EXPOSE, "expose", "Change which services are exposed")
+        .body::<ExposeRequest>()
+        .response::<ExposeReport>(200, "The choice is stored. Poll the list until no service is `pending`.")
+        .error(404, "The network or a target does not exist, so nothing was changed.");
 }
 
 fn policies(api: &mut Builder) {

@@ -2,15 +2,15 @@
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_core::Parseable;
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use plan::replies::{MARK, OVERRULED_PRIORITIES, Rule};
+use plan::replies::{KERNEL_PRIORITY, NO_TABLE, Rule};
 
 use super::exported::PROTOCOL;
 use super::socket::Socket;
 use crate::Error;
 
-/// Lists Trunkline's rules of both families, and those of other programs that they would overrule.
+/// Lists Trunkline's rules of both families, and those of other programs that precede the main table.
 pub(super) fn list(socket: &mut Socket) -> Result<Vec<Rule>, Error> {
     match socket.dump(RouteNetlinkMessage::GetRule(RuleMessage::default()), read) {
         // The kernel was built without policy routing.
@@ -32,7 +32,7 @@ pub(super) fn delete(rule: &Rule) -> RouteNetlinkMessage {
 fn message(rule: &Rule) -> RuleMessage {
     let mut message = RuleMessage::default();
     message.header.family = if rule.from.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    message.header.action = RuleAction::ToTable;
+    message.header.action = if rule.table == NO_TABLE { RuleAction::Unreachable } else { RuleAction::ToTable };
     message.header.src_len = rule.from.prefix_len();
     message.attributes = vec![
         RuleAttribute::Priority(rule.priority),
@@ -53,8 +53,11 @@ fn message(rule: &Rule) -> RuleMessage {
     if let Some(group) = rule.ignored_group {
         message.attributes.push(RuleAttribute::SuppressIfGroup(group));
     }
-    if rule.is_for_replies {
-        message.attributes.push(RuleAttribute::FwMark(MARK));
+    if let Some(mark) = rule.mark {
+        message.attributes.extend([RuleAttribute::FwMark(mark), RuleAttribute::FwMask(u32::MAX)]);
+    }
+    if let Some([start, end]) = rule.source_ports {
+        message.attributes.push(RuleAttribute::SourcePortRange(RulePortRange { start, end }));
     }
     message
 }
@@ -70,9 +73,17 @@ fn any_source(message: &RuleMessage) -> Option<IpNet> {
 
 fn read_foreign(message: &RuleMessage) -> Option<Rule> {
     let from = any_source(message)?;
-    let mut priorities = OVERRULED_PRIORITIES;
-    let priority = priorities.find(|priority| message.attributes.contains(&RuleAttribute::Priority(*priority)))?;
+    let priority = message.attributes.iter().find_map(|attribute| match *attribute {
+        RuleAttribute::Priority(priority @ 1..KERNEL_PRIORITY) => Some(priority),
+        _ => None,
+    })?;
     Some(Rule { is_foreign: true, ..Rule::new(priority, from, 0) })
+}
+
+/// Returns whether a notification says that another program has added or removed a rule.
+pub(super) fn is_foreign_change(kind: u16, payload: &[u8]) -> bool {
+    matches!(kind, libc::RTM_NEWRULE | libc::RTM_DELRULE)
+        && read(libc::RTM_NEWRULE, payload).is_some_and(|rule| rule.is_foreign)
 }
 
 fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
@@ -90,6 +101,8 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
     let mut table = None;
     let mut ignores_default = false;
     let mut ignored_group = None;
+    let mut mark = None;
+    let mut source_ports = None;
     for attribute in &message.attributes {
         match *attribute {
             RuleAttribute::Priority(value) => priority = value,
@@ -98,9 +111,12 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
             RuleAttribute::Table(id) => table = Some(id),
             RuleAttribute::SuppressPrefixLen(length) => ignores_default = length == 0,
             RuleAttribute::SuppressIfGroup(group) => ignored_group = Some(group),
+            RuleAttribute::FwMark(value) => mark = Some(value),
+            // The kernel omits a mark of 0.
+            RuleAttribute::FwMask(_) => mark = mark.or(Some(0)),
+            RuleAttribute::SourcePortRange(ports) => source_ports = Some([ports.start, ports.end]),
             _ => {}
         }
     }
-    let is_for_replies = message.attributes.contains(&RuleAttribute::FwMark(MARK));
-    Some(Rule { to, ignores_default, ignored_group, is_for_replies, ..Rule::new(priority, from?, table?) })
+    Some(Rule { to, ignores_default, ignored_group, mark, source_ports, ..Rule::new(priority, from?, table?) })
 }

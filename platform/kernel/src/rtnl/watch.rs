@@ -13,7 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
-use libc::{RTM_DELADDR, RTM_DELNSID, RTM_NEWADDR, RTM_NEWNSID};
+use libc::{RTM_DELADDR, RTM_DELNSID, RTM_DELRULE, RTM_NEWADDR, RTM_NEWNSID, RTM_NEWRULE};
 use model::NamespaceId;
 use netlink_packet_core::Parseable;
 use netlink_packet_route::RouteNetlinkMessage;
@@ -22,13 +22,13 @@ use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::links::{self, RTM_DELLINK, RTM_NEWLINK};
-use super::notifications;
 use super::notifications::{RECEIVE_BUFFER_BYTES, Received};
 use super::socket::{Messages, NetlinkError, Socket};
 use super::watch_overlay::OverlayWatcher;
 use super::watch_overlays::OverlayWatchers;
 use super::watch_rules::RulesWatcher;
 use super::watched::Watched;
+use super::{notifications, rules};
 use crate::namespace::Namespace;
 use crate::stream::Publisher;
 use crate::{Error, Events, KernelEvent};
@@ -39,8 +39,14 @@ const HOST_GROUPS: [u32; 1] = [libc::RTNLGRP_LINK];
 /// in the meantime.
 const ADDRESS_GROUPS: [u32; 2] = [libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
 
-const SANDBOX_GROUPS: [u32; 4] =
-    [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR, libc::RTNLGRP_NSID];
+const SANDBOX_GROUPS: [u32; 6] = [
+    libc::RTNLGRP_LINK,
+    libc::RTNLGRP_IPV4_IFADDR,
+    libc::RTNLGRP_IPV6_IFADDR,
+    libc::RTNLGRP_IPV4_RULE,
+    libc::RTNLGRP_IPV6_RULE,
+    libc::RTNLGRP_NSID,
+];
 
 /// The most notifications from sandboxes that are read in one turn, because a container can cause any number.
 const MAX_SANDBOX_READS: usize = 1024;
@@ -94,7 +100,8 @@ impl Watcher {
 
         // Failure is not fatal, because a kernel without nftables has no rules to watch.
         let rules = rules.inspect_err(|error| tracing::info!(%error, "failed to subscribe to nftables changes")).ok();
-        notifications::filter_types(&sandboxes, &[RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_DELNSID])
+        let kinds = [RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_NEWRULE, RTM_DELRULE, RTM_DELNSID];
+        notifications::filter_types(&sandboxes, &kinds)
             .map_err(|error| Error::io("filter netlink notifications", &error))?;
         sandboxes
             .set_listen_all_namespaces(true)
@@ -540,7 +547,9 @@ impl Listener {
 }
 
 fn is_sandbox_change(kind: u16, payload: &[u8]) -> bool {
-    is_address_change(kind, payload) || (kind == RTM_NEWLINK && links::read(payload).is_some_and(|link| link.up))
+    is_address_change(kind, payload)
+        || rules::is_foreign_change(kind, payload)
+        || (kind == RTM_NEWLINK && links::read(payload).is_some_and(|link| link.up))
 }
 
 /// Returns whether a message adds or removes an address. Ignores link-local addresses, which every link has.

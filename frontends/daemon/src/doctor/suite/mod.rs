@@ -6,6 +6,7 @@ mod disk;
 mod dns_monitor;
 mod docker_networks;
 mod egress;
+mod exposed;
 mod gateway;
 mod gateway_traffic;
 mod host_access;
@@ -34,7 +35,7 @@ use crate::doctor::round::{Round, Scope};
 pub(super) const STAGES: [&[&Test]; 6] = [
     // Reading the store may reveal an outage, which the next stage reports.
     &[&records::TEST, &members::TEST],
-    &[&configuration::TEST, &dns_monitor::TEST, &risks::TEST, &disk::TEST, &docker_networks::TEST],
+    &[&configuration::TEST, &dns_monitor::TEST, &risks::TEST, &disk::TEST, &docker_networks::TEST, &exposed::TEST],
     &[&switch::TEST, &routes::TEST, &tunnel::TEST, &leases::TEST],
     &[&gateway::TEST, &underlay::TEST],
     &[&gateway_traffic::TEST, &host_access::TEST, &egress::TEST, &overlay::TEST, &own_name::TEST],

@@ -1,0 +1,90 @@
+//! The facts about a runtime's container on which its URL depends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{Labels, PortProtocol, PublishedPorts, Runtime, compose};
+
+/// The label with which a container opts out.
+pub(crate) const EXPOSE_LABEL: &str = "trunkline.expose";
+
+/// A container of Docker or of root's Podman.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Container {
+    /// Its runtime.
+    pub runtime: Runtime,
+    /// Its full ID.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// The name of its image, such as `jellyfin/jellyfin:latest`.
+    pub image: String,
+    /// Its labels, as [`Labels::mark_inherited`] returns them.
+    pub labels: BTreeMap<String, String>,
+    /// The ID of its main process, or `None` if it is not running.
+    pub pid: Option<u32>,
+    /// Its network namespace.
+    pub namespace: Namespace,
+    /// The names of its networks.
+    pub networks: BTreeSet<String>,
+    /// The ports that the runtime publishes for it, or will when it starts.
+    pub published: Vec<PublishedPorts>,
+    /// The ports that its image or its configuration declares with `EXPOSE`.
+    pub declared: BTreeSet<(PortProtocol, u16)>,
+}
+
+/// The network namespace of a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Namespace {
+    /// It has its own.
+    Own,
+    /// It uses the host's.
+    Host,
+    /// It is a sidecar of the container with this ID or name.
+    SharedWith(String),
+}
+
+impl Container {
+    /// Returns its Compose project and service. The container of `docker compose run` is not part of its service.
+    pub fn service(&self) -> Option<(&str, &str)> {
+        if self.is_one_off() {
+            return None;
+        }
+        let own = |key| self.labels.get(key).map(String::as_str).filter(|it| !it.starts_with(Labels::FROM_IMAGE));
+        own(compose::PROJECT).zip(own(compose::SERVICE))
+    }
+
+    /// Returns the identity that survives its recreation: `PROJECT/SERVICE`, or else its name.
+    pub fn key(&self) -> String {
+        match self.service() {
+            Some((project, service)) => format!("{project}/{service}"),
+            None => self.name.clone(),
+        }
+    }
+
+    /// Returns `PROJECT/`, which stands for all services of its project.
+    pub fn project_key(&self) -> Option<String> {
+        self.service().map(|(project, _)| format!("{project}/"))
+    }
+
+    pub(crate) fn is_one_off(&self) -> bool {
+        self.labels.get(compose::ONE_OFF).is_some_and(|value| value == "True")
+    }
+
+    /// Returns whether its label opts out. Any value but `true` does, so that a typo exposes nothing.
+    pub(crate) fn has_opted_out(&self) -> bool {
+        let value = self.labels.get(EXPOSE_LABEL).map(|value| value.trim_start_matches(Labels::FROM_IMAGE));
+        value.is_some_and(|value| !value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns whether `reference` is its name, its ID or its short ID.
+    pub(crate) fn is_called(&self, reference: &str) -> bool {
+        self.name == reference || self.id == reference || self.id.get(..12) == Some(reference)
+    }
+
+    /// Returns whether the name of its service or of its image contains the lowercase `word`.
+    pub(crate) fn mentions(&self, word: &str) -> bool {
+        let own = self.service().map_or(self.name.as_str(), |(_, service)| service);
+        let image = self.image.rsplit('/').next().unwrap_or_default();
+        [own, image].iter().any(|name| name.to_ascii_lowercase().contains(word))
+    }
+}

@@ -1,0 +1,89 @@
+//! The requests and responses of the API for `trunkline expose`.
+
+use std::net::IpAddr;
+
+use model::web::UrlSettings;
+use model::{PublishedPorts, Runtime};
+use serde::{Deserialize, Serialize};
+
+/// A request to change which services are exposed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct ExposeRequest {
+    /// Containers, services or projects. `PROJECT/SERVICE` and `PROJECT/` are never ambiguous.
+    pub targets: Vec<String>,
+    /// Whether to select all services with a web port, including later ones, instead of `targets`.
+    pub all: bool,
+    /// Whether to stop exposing the selected services.
+    pub undo: bool,
+    /// Corrections for the URL of the only target.
+    pub url: UrlSettings,
+    /// The network for all exposed services of the host. Defaults to the previous one, or `lan`.
+    pub network: Option<String>,
+    /// Whether to only describe the result.
+    pub dry_run: bool,
+}
+
+/// The containers of a host, and whether they are exposed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ExposeReport {
+    /// Name of the network.
+    pub network: String,
+    /// Whether later services are exposed too.
+    pub all: bool,
+    /// The containers, sorted by name. The response to a request has only those that it concerns.
+    pub services: Vec<ExposedService>,
+    /// The chosen services and projects that have no container at present.
+    pub absent: Vec<String>,
+    /// The reasons that the list may be incomplete.
+    pub warnings: Vec<String>,
+}
+
+/// A container, and the URL that it has or would get.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ExposedService {
+    /// Container name.
+    pub container: String,
+    /// Container runtime.
+    pub runtime: Runtime,
+    /// Whether it is exposed.
+    pub state: ExposeState,
+    /// Its name on the LAN, such as `jellyfin.local`.
+    pub name: Option<String>,
+    /// Its URL, if it has a web port.
+    pub url: Option<String>,
+    /// The container's port to which the URL leads.
+    pub port: Option<u16>,
+    /// The ports that the runtime publishes on all of the host's addresses.
+    pub published: Vec<PublishedPorts>,
+    /// Its address on the LAN, once it has one.
+    pub address: Option<IpAddr>,
+    /// The container whose network it shares, such as a VPN client.
+    pub behind: Option<String>,
+    /// The reason that it was skipped, has failed or did not get the name that it asked for.
+    pub reason: Option<String>,
+}
+
+/// Whether a container is exposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum ExposeState {
+    /// It has an address on the LAN.
+    Exposed,
+    /// Its endpoint is being added, changed or removed.
+    Pending,
+    /// It will be exposed when it starts.
+    Stopped,
+    /// It should be exposed, but is not.
+    Failed,
+    /// It was not chosen.
+    Available,
+    /// It publishes ports or uses the host's network, but is left out.
+    Skipped,
+    /// It has nothing to expose, or is neither running nor chosen.
+    Ignored,
+}

@@ -1,0 +1,155 @@
+//! Attaches and detaches the endpoints of `trunkline expose`, and stores which services should have one.
+//!
+//! The [`expose`] crate decides what these endpoints are, and the daemon follows the runtimes' containers.
+
+use expose::{Choices, Lan, Service};
+use model::request::Target;
+use model::view::EndpointView;
+use model::{Container, Endpoint, EndpointId, EndpointOptions, ErrorCode, Labels, Name, Network, mdns};
+use store::Txn;
+
+use crate::addresses::kept;
+use crate::context::Context;
+use crate::endpoints::attach::{Workload, pipeline};
+use crate::endpoints::request::EndpointRequest;
+use crate::endpoints::{detach, target};
+use crate::managers::set::Managers;
+use crate::registry::index::Key;
+use crate::schema::access;
+use crate::views::objects;
+use crate::{Error, schema};
+
+/// The key of the [`Choices`] in the embedded store. They concern only this host.
+const CHOICES: &str = "expose/";
+
+/// A handle for this host's exposed services.
+#[derive(Clone, Copy)]
+pub struct Exposed<'a> {
+    cx: &'a Context,
+    managers: &'a Managers,
+}
+
+impl<'a> Exposed<'a> {
+    pub(crate) fn new(cx: &'a Context, managers: &'a Managers) -> Self {
+        Self { cx, managers }
+    }
+
+    /// Reads the user's choices.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be read or is invalid.
+    pub fn choices(self) -> Result<Choices, Error> {
+        match self.cx.local.get(CHOICES).map_err(Error::store("read", CHOICES))? {
+            Some(entry) => schema::read(CHOICES, &entry.value),
+            None => Ok(Choices::default()),
+        }
+    }
+
+    /// Replaces the user's choices.
+    ///
+    /// # Errors
+    /// Fails if the embedded store cannot be written.
+    pub fn save(self, choices: &Choices) -> Result<(), Error> {
+        let txn = Txn::new().put(CHOICES, schema::json(choices));
+        access::commit_to(&*self.cx.local, "save", "the list of exposed services", txn)
+    }
+
+    /// Returns the network `reference`.
+    ///
+    /// # Errors
+    /// Fails if it does not exist, or if services cannot be exposed on it.
+    pub fn network(self, reference: &str) -> Result<Network, Error> {
+        let network = self.cx.registry.lock().network(reference)?.clone();
+        let name = &network.name;
+        let message = if !plan::ports::is_supported(&network) || network.settings.driver.is_routed() {
+            format!("network {name} is not an open LAN network; hint: choose one that `trunkline setup` created")
+        } else if !network.settings.mdns {
+            format!("network {name} has no .local names; hint: run `trunkline network update -o mdns=true {name}`")
+        } else {
+            return Ok(network);
+        };
+        Err(Error::Invalid(ErrorCode::Unsupported, message))
+    }
+
+    /// Describes this host and the containers that their runtimes have attached to `network`.
+    pub fn lan(self, network: &str) -> Lan {
+        let mut lan = Lan::default();
+        for name in [kernel::hostname(), self.cx.this_host.name.clone()] {
+            lan.names.extend(name.split('.').next().map(str::to_ascii_lowercase));
+        }
+
+        let registry = self.cx.registry.lock();
+        let Some(network) = registry.networks.named(network) else { return lan };
+        for endpoint in registry.endpoints.on(&network.id).into_iter().filter(|it| it.exposed.is_none()) {
+            lan.containers.extend(endpoint.container.id.as_ref().map(Name::to_string));
+            lan.names.extend(mdns::names(endpoint).into_iter().map(|name| name.label));
+        }
+        lan
+    }
+
+    /// Lists the exposed endpoints, except those being attached or detached.
+    pub fn endpoints(self) -> Vec<Endpoint> {
+        let registry = self.cx.registry.lock();
+        let exposed = registry.endpoints.values().filter(|endpoint| endpoint.exposed.is_some());
+        exposed.filter(|endpoint| !registry.endpoints.is_changing(&endpoint.id)).cloned().collect()
+    }
+
+    /// Returns the endpoints of earlier containers with the name of `service`, even if they are being detached.
+    pub fn predecessors(self, service: &Service) -> Vec<EndpointId> {
+        let Some(name) = Container::field(&service.container.name) else { return Vec::new() };
+        let registry = self.cx.registry.lock();
+        let namesakes = registry.endpoints.with(Key::Identity(name));
+        namesakes.filter(|it| it.exposed == Some(service.container.runtime)).map(|it| it.id.clone()).collect()
+    }
+
+    /// Returns the view of an endpoint, unless it has been detached.
+    pub fn view(self, id: &EndpointId) -> Option<EndpointView> {
+        objects::endpoint_view(self.cx, self.managers, id).ok()
+    }
+
+    /// Attaches `service` to `network`, in the namespace of the process `pid`.
+    ///
+    /// # Errors
+    /// Fails if the process has exited, or for the same reasons as any other attach.
+    pub fn attach(self, network: &str, service: &Service, pid: u32) -> Result<(), Error> {
+        let network = self.network(network)?;
+        let container = &service.container;
+        // Policies treat a container with too many labels as one whose labels are unknown.
+        let labels = Labels::default().with_container_labels(&container.labels);
+        let request = EndpointRequest {
+            exposed: Some(container.runtime),
+            publish: service.published.clone(),
+            aliases: service.names.iter().filter_map(|name| Container::field(name)).collect(),
+            container: Container {
+                id: Container::field(&container.id),
+                name: Container::field(&container.name),
+                ..Container::default()
+            },
+            options: EndpointOptions {
+                labels: labels.unwrap_or_else(|_| Labels::default().with_unknown()),
+                web_port: service.web.map(|web| web.port),
+                web_scheme: service.web.map(|web| web.scheme),
+                ..EndpointOptions::default()
+            },
+            ..EndpointRequest::default()
+        };
+
+        let namespace = target::locate(self.cx, &Target::Pid(pid))?;
+        let workload = Workload { request, namespace, handoff: None };
+        pipeline::attach(self.cx, self.managers, network.id.as_str(), &workload).map(drop)
+    }
+
+    /// Detaches an endpoint. Its address stays reserved for its container.
+    ///
+    /// # Errors
+    /// Fails if its interface or its record cannot be removed.
+    pub fn detach(self, id: &EndpointId) -> Result<(), Error> {
+        detach::lock_and_detach(self.cx, self.managers, id)
+    }
+
+    /// Returns the lease of the detached `container`, which is no longer to be exposed.
+    pub fn release(self, container: &str) {
+        let is_final = true;
+        kept::container_removed(self.cx, self.managers, container, is_final);
+    }
+}
