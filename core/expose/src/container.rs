@@ -24,6 +24,8 @@ pub struct Container {
     pub pid: Option<u32>,
     /// Its network namespace.
     pub namespace: Namespace,
+    /// Whether it has `CAP_NET_ADMIN`.
+    pub net_admin: bool,
     /// The names of its networks.
     pub networks: BTreeSet<String>,
     /// The ports that the runtime publishes for it, or will when it starts.

@@ -32,6 +32,8 @@ pub struct Service {
     pub pid: Option<u32>,
     /// The name of the container whose namespace it shares.
     pub behind: Option<String>,
+    /// Whether any container in that namespace has `CAP_NET_ADMIN`, and so may run a VPN.
+    pub net_admin: bool,
     /// Its names without `.local`, starting with the one in its URL. Empty if it is skipped.
     pub names: Vec<String>,
     /// The port to which its URL leads.
@@ -105,6 +107,7 @@ impl Service {
             && endpoint.attachment.process.is_some_and(|process| Some(process.pid) == self.pid)
             && endpoint.container.name == model::Container::field(&self.container.name)
             && endpoint.aliases.iter().map(Name::as_str).eq(&self.names)
+            && endpoint.container.net_admin == self.net_admin
             && endpoint.web_port() == self.web
             && endpoint.published == self.published
     }
@@ -133,6 +136,7 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
             decision,
             pid: container.pid.and(owner.pid),
             behind: (owner.id != container.id).then(|| owner.name.clone()),
+            net_admin: group.has_net_admin(),
             names: Vec::new(),
             web,
             published,

@@ -55,6 +55,11 @@ impl<'a> Group<'a> {
         PublishedPorts::merged(own)
     }
 
+    /// Returns whether any of the containers can create a tunnel.
+    pub(crate) fn has_net_admin(&self) -> bool {
+        self.owner.net_admin || self.sidecars.iter().any(|sidecar| sidecar.net_admin)
+    }
+
     fn likely_server(&self, port: (PortProtocol, u16)) -> &'a Container {
         if let Some(sidecar) = self.sidecars.iter().find(|sidecar| sidecar.declared.contains(&port)) {
             return sidecar;

@@ -56,7 +56,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
         routes,
         ..LinkPlan::new(link)
     };
-    if endpoint.exposed.is_some() { crate::exposed::link(plan) } else { plan }
+    if endpoint.exposed.is_some() { crate::exposed::link(plan, endpoint) } else { plan }
 }
 
 /// Returns whether to enable IPv6. It stays enabled on an interface without addresses, which the container configures.

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
-use model::{Endpoint, Network, PortProtocol, RouteSettings};
+use model::{Endpoint, Network, PublishedPorts, RouteSettings};
 
 use crate::endpoint::{self, default_route};
-use crate::replies::{self, LAN_CLIENT_PRIORITY, LIMIT, MAIN_TABLE, NO_TABLE, Rule, Uplink};
-use crate::{LinkNameSpec, LinkPlan, ObservedLink, Op, Route, Sysctl};
+use crate::replies::{self, LAN_CLIENT_PRIORITY, LIMIT, NO_TABLE, Rule, Uplink};
+use crate::{ADVERTISED_PREFIX_LEN, LinkNameSpec, LinkPlan, ObservedLink, Op, Route, Sysctl};
 
 /// The start of the interface's name. Runtimes expect their own next `ethN` to be free.
 pub const LINK_PREFIX: &str = "lan";
@@ -20,14 +20,21 @@ pub const LINK_PREFIX: &str = "lan";
 /// The priority of the rules that hide the LAN's IPv6 prefixes, which is the last one before the main table.
 const HIDING_PRIORITY: u32 = 32_765;
 
+/// The IP protocol number of ICMPv6.
+const ICMPV6: u8 = 58;
+
 /// Adapts the plan of an ordinary endpoint. Addresses without a prefix add no route, and programs that trust the
 /// subnets of their interfaces do not start to trust the LAN.
-pub(crate) fn link(ordinary: LinkPlan) -> LinkPlan {
+pub(crate) fn link(ordinary: LinkPlan, endpoint: &Endpoint) -> LinkPlan {
     let mut plan = ordinary;
     plan.link.name = LinkNameSpec::Numbered(LINK_PREFIX.into());
     plan.addresses = plan.addresses.iter().map(|address| address.addr().into()).collect();
     plan.routes.clear();
 
+    // A container with `NET_ADMIN` may run a VPN. A torrent client would tell its peers a public IPv6 address.
+    if endpoint.container.net_admin && endpoint.ep_iface.addrv6.is_none() {
+        plan.sysctls = endpoint::static_ipv6_sysctls(false);
+    }
     plan.sysctls.retain(|sysctl| !sysctl.key.starts_with("accept_ra_rt_info"));
     plan.sysctls.extend([
         Sysctl::ipv6("accept_ra_defrtr", "0"),
@@ -59,18 +66,18 @@ pub struct ExposedLink<'a> {
     addresses: Vec<IpNet>,
     /// The routes that the network offers.
     offered: Vec<Route>,
-    udp_ports: Vec<RangeInclusive<u16>>,
+    /// The container's side of the published ports.
+    ports: Vec<RangeInclusive<u16>>,
 }
 
 impl<'a> ExposedLink<'a> {
     /// Describes the `link` of `endpoint`.
     pub fn new(network: &Network, endpoint: &Endpoint, link: &'a ObservedLink) -> Self {
-        let udp = endpoint.published.iter().filter(|ports| ports.protocol == PortProtocol::Udp);
         Self {
             link,
             addresses: endpoint.ep_iface.addresses().collect(),
             offered: endpoint::offered_routes(network, endpoint),
-            udp_ports: udp.map(|ports| ports.endpoint_ports()).collect(),
+            ports: endpoint.published.iter().map(PublishedPorts::endpoint_ports).collect(),
         }
     }
 
@@ -94,7 +101,7 @@ impl<'a> ExposedLink<'a> {
         routes
     }
 
-    fn reply_rules(&self, observed: &[Rule]) -> Vec<Rule> {
+    fn ipv4_rules(&self, observed: &[Rule]) -> Vec<Rule> {
         let mut rules = Vec::new();
         let priority = first_priority(observed, false);
         for address in self.addresses.iter().filter(|address| address.addr().is_ipv4()) {
@@ -104,8 +111,24 @@ impl<'a> ExposedLink<'a> {
             let own = Rule::new(priority, address.addr().into(), self.table());
             rules.push(Rule { to: Some(address.trunc()), mark: Some(0), ..own });
         }
+        rules
+    }
+
+    /// A source address alone would also match the container's own connections. If they have no route, the kernel
+    /// picks any address and looks again (`ip6_dst_lookup_tail` in net/ipv6/ip6_output.c). It does the same for the
+    /// reply of a UDP server that is bound to all addresses, so those rules match the whole prefix.
+    fn ipv6_rules(&self, observed: &[Rule]) -> Vec<Rule> {
+        let mut rules = Vec::new();
         for address in self.ipv6_addresses() {
-            rules.push(Rule::new(first_priority(observed, true), address, self.table()));
+            let own = Rule::new(first_priority(observed, true), address, self.table());
+            rules.push(Rule { protocol: Some(ICMPV6), ..own });
+
+            let from = IpNet::new(address.addr(), ADVERTISED_PREFIX_LEN).unwrap_or(address).trunc();
+            for ports in &self.ports {
+                // The kernel rejects port 65535 (`fib_rule_port_range_valid`).
+                let source_ports = Some([*ports.start(), *ports.end()].map(|port| port.min(u16::MAX - 1)));
+                rules.push(Rule { from, source_ports, ..own });
+            }
         }
         rules
     }
@@ -120,14 +143,6 @@ impl<'a> ExposedLink<'a> {
         for prefix in advertised.filter(|to| replies::is_routable(to, true) && to.prefix_len() < 128).take(LIMIT) {
             rules.push(Rule { to: Some(prefix), ..Rule::new(HIDING_PRIORITY, all, table) });
         }
-        if table == NO_TABLE && !rules.is_empty() {
-            // A UDP server that is bound to all addresses looks up its reply's route without a source address.
-            for ports in &self.udp_ports {
-                // The kernel rejects port 65535 (`fib_rule_port_range_valid`).
-                let source_ports = Some([*ports.start(), *ports.end()].map(|port| port.min(u16::MAX - 1)));
-                rules.push(Rule { source_ports, ..Rule::new(LAN_CLIENT_PRIORITY - 1, all, MAIN_TABLE) });
-            }
-        }
         rules
     }
 }
@@ -137,7 +152,7 @@ impl<'a> ExposedLink<'a> {
 /// No fixed value works. wg-quick names no priority, so the kernel puts its rules ahead of all that exist.
 fn first_priority(observed: &[Rule], ipv6: bool) -> u32 {
     let foreign = observed.iter().filter(|rule| rule.is_foreign && rule.from.addr().is_ipv6() == ipv6);
-    let first = foreign.map(|rule| rule.priority).fold(LAN_CLIENT_PRIORITY - 1, u32::min);
+    let first = foreign.map(|rule| rule.priority).fold(LAN_CLIENT_PRIORITY, u32::min);
     // After a second rule with priority 0, the kernel would append new rules instead.
     first.saturating_sub(1).max(1)
 }
@@ -149,7 +164,8 @@ pub fn delta(exposed: &[ExposedLink<'_>], uplinks: &[Uplink<'_>], observed: &[Ru
     let mut desired = BTreeSet::new();
     for own in exposed {
         ops.extend(own.routes().into_iter().map(|route| put_in_table(own.link, &route)));
-        desired.extend(own.reply_rules(observed));
+        desired.extend(own.ipv4_rules(observed));
+        desired.extend(own.ipv6_rules(observed));
 
         // Without an IPv6 default route, programs must still find the LAN unreachable, so that they prefer IPv4.
         let mut table = NO_TABLE;

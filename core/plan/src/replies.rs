@@ -63,6 +63,8 @@ pub struct Rule {
     pub ignored_group: Option<u32>,
     /// The packet mark to match, or `None` for all.
     pub mark: Option<u32>,
+    /// The IP protocol number to match, or `None` for all.
+    pub protocol: Option<u8>,
     /// The first and the last source port to match, or `None` for all.
     pub source_ports: Option<[u16; 2]>,
     /// Whether this is another program's rule ahead of the main table. Only its priority and family are known.
@@ -80,9 +82,16 @@ impl Rule {
             ignores_default: false,
             ignored_group: None,
             mark: None,
+            protocol: None,
             source_ports: None,
             is_foreign: false,
         }
+    }
+
+    /// Returns whether the rule has `iif lo`. With that, the kernel would not read the ports of a packet that it routes
+    /// again after nftables has changed it (`fib_rule_requires_fldissect` in include/net/fib_rules.h).
+    pub fn skips_forwarded(&self) -> bool {
+        self.source_ports.is_none()
     }
 }
 
@@ -96,13 +105,19 @@ impl fmt::Display for Rule {
         if let Some(mark) = self.mark {
             write!(f, " fwmark {mark:#x}")?;
         }
+        if let Some(protocol) = self.protocol {
+            write!(f, " ipproto {protocol}")?;
+        }
         if let Some([first, last]) = self.source_ports {
             write!(f, " sport {first}-{last}")?;
         }
-        if self.table == NO_TABLE {
-            return f.write_str(" iif lo unreachable");
+        if self.skips_forwarded() {
+            f.write_str(" iif lo")?;
         }
-        write!(f, " iif lo lookup {}", self.table)?;
+        if self.table == NO_TABLE {
+            return f.write_str(" unreachable");
+        }
+        write!(f, " lookup {}", self.table)?;
         if self.ignores_default {
             f.write_str(" suppress_prefixlength 0")?;
         }

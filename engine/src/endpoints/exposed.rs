@@ -5,10 +5,10 @@
 use expose::{Choices, Lan, Service};
 use model::request::Target;
 use model::view::EndpointView;
-use model::{Container, Endpoint, EndpointId, EndpointOptions, ErrorCode, Labels, Name, Network, mdns};
+use model::{Container, Endpoint, EndpointId, EndpointOptions, ErrorCode, Labels, Name, Network, NetworkId, mdns};
 use store::Txn;
 
-use crate::addresses::kept;
+use crate::addresses::{docker_assignments, kept};
 use crate::context::Context;
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::request::EndpointRequest;
@@ -87,6 +87,16 @@ impl<'a> Exposed<'a> {
         lan
     }
 
+    /// Returns whether services are exposed on the network `id`, and Docker is not known to have used it itself.
+    pub fn is_only_user(self, id: &NetworkId) -> bool {
+        let Ok(choices) = self.choices() else { return false };
+        let registry = self.cx.registry.lock();
+        let Some(network) = registry.networks.get(id) else { return false };
+        !choices.is_empty()
+            && choices.network == network.name.as_str()
+            && docker_assignments::docker_assignments(&registry, network).all(|(_, old)| old.container.name.is_none())
+    }
+
     /// Lists the exposed endpoints, except those being attached or detached.
     pub fn endpoints(self) -> Vec<Endpoint> {
         let registry = self.cx.registry.lock();
@@ -123,6 +133,7 @@ impl<'a> Exposed<'a> {
             container: Container {
                 id: Container::field(&container.id),
                 name: Container::field(&container.name),
+                net_admin: service.net_admin,
                 ..Container::default()
             },
             options: EndpointOptions {

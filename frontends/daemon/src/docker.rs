@@ -4,6 +4,7 @@ mod client;
 mod configuration;
 pub(crate) mod describe;
 mod directory;
+mod events;
 mod host_gateway;
 mod host_ports;
 pub(crate) mod inventory;

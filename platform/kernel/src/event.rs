@@ -26,8 +26,8 @@ pub enum KernelEvent {
         /// The deleted link's name.
         name: String,
     },
-    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), or an IP address was added, renewed or
-    /// removed. Link-local addresses are ignored.
+    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), an IP address was added, renewed or
+    /// removed, or another program has changed the routing rules. Link-local addresses are ignored.
     SandboxChanged(NamespaceId),
     /// A watched sandbox's namespace was destroyed (RTM_DELNSID).
     NamespaceGone(NamespaceId),

@@ -1,7 +1,7 @@
 //! A client for the parts of the Docker Engine API that reveal names, labels and health, and connect a container.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
 /// The URL-encoded filter `{"type":["container","network"],"event":["create","connect",...]}`.
-const EVENTS: &str = "/events?filters=%7B%22type%22:%5B%22container%22,%22network%22%5D,\
+pub(super) const EVENTS: &str = "/events?filters=%7B%22type%22:%5B%22container%22,%22network%22%5D,\
                       %22event%22:%5B%22create%22,%22connect%22,%22rename%22,%22health_status%22,\
                       %22start%22,%22die%22,%22disconnect%22,%22update%22,%22destroy%22,%22remove%22%5D%7D";
 
@@ -229,10 +229,4 @@ impl Client {
         self.stalled.store(timed_out, Ordering::Relaxed);
         result
     }
-}
-
-/// Subscribes to the events that the daemon follows. Blocks until Docker responds. The events end with the connection.
-pub(super) fn events(stream: UnixStream) -> io::Result<impl Iterator<Item = Event>> {
-    let body = BufReader::new(api::get(stream, EVENTS)?);
-    Ok(serde_json::Deserializer::from_reader(body).into_iter().map_while(Result::ok))
 }

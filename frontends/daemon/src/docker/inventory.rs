@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use expose::{Container, Namespace};
 use model::Runtime;
 
-use crate::docker::client::{self, Client};
-use crate::docker::describe;
+use crate::docker::client::Client;
 use crate::docker::objects::Event;
+use crate::docker::{describe, events};
 
 /// How long a Docker that has closed its event stream may take to exit. systemd kills it after 90 seconds.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -123,11 +123,12 @@ impl Inventory {
     }
 
     fn subscribe(&mut self, follower: Thread) -> io::Result<()> {
-        let stream = UnixStream::connect(&self.client.socket)?;
+        let socket = self.client.socket.clone();
+        let stream = UnixStream::connect(&socket)?;
         let reader = stream.try_clone()?;
         let (sender, events) = mpsc::channel();
         thread::Builder::new().name("expose-events".into()).spawn(move || {
-            let Ok(received) = client::events(reader) else { return };
+            let Ok(received) = events::subscribe(reader, &socket) else { return };
             for event in std::iter::once(None).chain(received.map(Some)) {
                 if sender.send(event).is_err() {
                     return;
@@ -223,6 +224,7 @@ impl Inventory {
             // Podman repeats a pod's ports for each of its containers.
             published: if namespace == Namespace::Own { details.host_ports() } else { Vec::new() },
             namespace,
+            net_admin: details.host_config.has_net_admin(),
             networks: details.network_settings.networks.keys().cloned().collect(),
             declared: details.config.exposed_ports.keys().filter_map(|port| describe::parse_port(port)).collect(),
         })

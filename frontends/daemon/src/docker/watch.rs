@@ -18,7 +18,7 @@ use model::ErrorCode;
 use crate::docker::directory::Directory;
 use crate::docker::names::{DockerNames, Message};
 use crate::docker::objects::Event;
-use crate::docker::{client, lost, objects};
+use crate::docker::{events, lost, objects};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
@@ -329,14 +329,15 @@ impl Work {
 
     /// Connects to Docker and starts a thread that forwards its events.
     fn subscribe(&mut self) -> io::Result<()> {
-        let stream = UnixStream::connect(&self.names.client.socket)?;
+        let socket = self.names.client.socket.clone();
+        let stream = UnixStream::connect(&socket)?;
         let reader = stream.try_clone()?;
         let watcher = self.names.watcher.clone();
         // This thread is not joined, so it must not keep the engine alive.
         let is_subscribed = Arc::clone(&self.names.client.is_subscribed);
 
         thread::Builder::new().name("docker-events".into()).spawn(move || {
-            match client::events(reader) {
+            match events::subscribe(reader, &socket) {
                 Ok(events) => {
                     is_subscribed.store(true, Ordering::Relaxed);
                     for message in std::iter::once(Message::Subscribed).chain(events.map(Message::Event)) {

@@ -38,11 +38,12 @@ fn message(rule: &Rule) -> RuleMessage {
         RuleAttribute::Priority(rule.priority),
         RuleAttribute::Protocol(PROTOCOL),
         RuleAttribute::Source(rule.from.addr()),
-        // Forwarded packets do not match.
-        RuleAttribute::Iifname("lo".to_owned()),
         RuleAttribute::Table(rule.table),
     ];
 
+    if rule.skips_forwarded() {
+        message.attributes.push(RuleAttribute::Iifname("lo".to_owned()));
+    }
     if let Some(to) = rule.to {
         message.header.dst_len = to.prefix_len();
         message.attributes.push(RuleAttribute::Destination(to.addr()));
@@ -55,6 +56,9 @@ fn message(rule: &Rule) -> RuleMessage {
     }
     if let Some(mark) = rule.mark {
         message.attributes.extend([RuleAttribute::FwMark(mark), RuleAttribute::FwMask(u32::MAX)]);
+    }
+    if let Some(protocol) = rule.protocol {
+        message.attributes.push(RuleAttribute::IpProtocol(protocol.into()));
     }
     if let Some([start, end]) = rule.source_ports {
         message.attributes.push(RuleAttribute::SourcePortRange(RulePortRange { start, end }));
@@ -102,6 +106,7 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
     let mut ignores_default = false;
     let mut ignored_group = None;
     let mut mark = None;
+    let mut protocol = None;
     let mut source_ports = None;
     for attribute in &message.attributes {
         match *attribute {
@@ -114,9 +119,18 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
             RuleAttribute::FwMark(value) => mark = Some(value),
             // The kernel omits a mark of 0.
             RuleAttribute::FwMask(_) => mark = mark.or(Some(0)),
+            RuleAttribute::IpProtocol(number) => protocol = Some(number.into()),
             RuleAttribute::SourcePortRange(ports) => source_ports = Some([ports.start, ports.end]),
             _ => {}
         }
     }
-    Some(Rule { to, ignores_default, ignored_group, mark, source_ports, ..Rule::new(priority, from?, table?) })
+    Some(Rule {
+        to,
+        ignores_default,
+        ignored_group,
+        mark,
+        protocol,
+        source_ports,
+        ..Rule::new(priority, from?, table?)
+    })
 }

@@ -36,6 +36,11 @@ fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
         return None;
     }
 
+    // Docker does not see exposed services, so it prunes their network routinely, and they do not miss it.
+    if round.app.engine.exposed().is_only_user(&network.id) {
+        return None;
+    }
+
     let name = &network.name;
     let message = format!(
         "Docker no longer has this network, so its containers cannot start; hint: run `trunkline setup --name {name}` \
