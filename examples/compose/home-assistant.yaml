@@ -8,7 +8,7 @@ services:
     volumes:
       - config:/config
     networks: [lan]
-    ports: ["80:8123"] # Port 8123 stays open, for apps and devices that expect it.
+    labels: [trunkline.port=8123] # Port 80 leads there. Apps and devices can still use 8123.
 
   matter:
     image: ghcr.io/matter-js/python-matter-server:stable

@@ -34,6 +34,7 @@ mod enforcement;
 mod engine_faults;
 mod engine_lazy;
 mod explain;
+mod expose;
 mod fixtures;
 mod floating;
 mod gossip;

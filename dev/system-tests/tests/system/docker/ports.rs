@@ -104,7 +104,6 @@ fn ports_are_published_on_every_address_of_the_container() {
     until!(tcp(&laptop, at(WEB, 80), &web, 8096).is_some());
 }
 
-/// This is the guide's layout for an application with a database.
 #[test]
 fn containers_on_an_internal_bridge_share_a_port_without_a_warning() {
     let lan = DualStackLan::new();
@@ -125,7 +124,17 @@ fn containers_on_an_internal_bridge_share_a_port_without_a_warning() {
     // An ordinary bridge would bind the port on the host at some starts.
     node.docker("network create other");
     node.docker("network connect other wiki");
-    until!(report(&node).contains("replace its bridge with an internal network"));
+    until!(report(&node).contains("name its web port with the label"));
+
+    // With the label, the bridge keeps the default route although `lan` sorts first, and so publishes the old port.
+    node.docker("create --name films --net other -p 8096:8096 -l trunkline.port=8096 busybox sleep 100000");
+    node.docker("network connect --ip 192.168.1.7 lan films");
+    for _ in 0..3 {
+        node.docker("restart -t 0 films");
+        let server = container(&node, "films");
+        until!(tcp(&laptop, at("192.168.1.7", 80), &server, 8096).is_some());
+        until!(tcp(&laptop, at("192.168.1.10", 8096), &server, 8096).is_some());
+    }
 }
 
 #[test]

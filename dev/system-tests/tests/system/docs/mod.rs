@@ -5,10 +5,12 @@
 mod clusters;
 pub(crate) mod cni;
 mod examples;
+mod expose;
 mod lan;
 mod markdown;
 mod policy;
 mod policy_recipes;
+mod popular;
 mod real_programs;
 mod recipes;
 mod runner;
@@ -50,7 +52,8 @@ fn readme_works_without_restarting_docker() {
     for node in [&host, &host2] {
         node.start_docker();
     }
-    crate::fixtures::recipes::import_jellyfin(&host.machine);
+    expose::start_existing_projects(&host);
+    crate::fixtures::recipes::import_images(&host.machine);
     let docker_pid = || host.ok("systemctl show docker -P MainPID");
     let before = docker_pid();
     // The page starts on a host that has the package, and then installs it again.
@@ -58,6 +61,7 @@ fn readme_works_without_restarting_docker() {
     run_page("README.md", &[&host, &host2, &laptop]);
     assert_eq!(docker_pid(), before);
     until!(laptop.shell("curl -m 5 http://jellyfin.local/health").stdout == "Healthy\n");
+    until!(laptop.shell("curl -m 5 http://homeassistant.local").stdout == "homeassistant\n");
     until!(host.ok("setpriv --reuid nobody trunkline status").contains("http://jellyfin.local"));
 }
 

@@ -128,6 +128,7 @@ const FEATURES: &[Feature] = &[
         .options(&["routers"])
         .except(&[(Rootless, Rejected("router addresses"))]),
     feature("Published ports on macvlan", ports::on_macvlan),
+    feature("Web port", ports::web_port),
     feature("Loopback ports are closed on the LAN", ports::private).except(&[(Run, Rejected("omit the address"))]),
     feature("No routing between a LAN and other networks", ports::no_routing)
         .except(&[(Cni, Impossible("routes")), (Run, Impossible("routes"))]),

@@ -7,6 +7,7 @@ use testkit::{Host, Sandbox, until, wait_for};
 
 use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
 use crate::fixtures::exchange::{tcp, udp};
+use crate::fixtures::testbed::Runtime;
 
 /// Names the container's port behind 8080.
 const POLICY: &str = "
@@ -39,6 +40,19 @@ pub(super) fn on_macvlan(scene: &Scene<'_>) -> Outcome {
     until!(connect(8080).is_some());
     until!(connect(8096).is_some());
     scene.trunkline("policy rm web")?;
+    Ok(())
+}
+
+pub(super) fn web_port(scene: &Scene<'_>) -> Outcome {
+    let flags = match scene.kind {
+        Runtime::Docker | Runtime::Run => "--label=trunkline.port=8096",
+        Runtime::Podman | Runtime::Rootless => "--network=lan:web_port=8096",
+        Runtime::Cni => "--web-port=8096",
+    };
+    let _proxy = scene.host.enter(|| TcpListener::bind("0.0.0.0:80")).unwrap().unwrap();
+    let web = scene.start_on_lan(LAN, flags)?;
+    let router = Sandbox::open(&scene.router.path()).unwrap();
+    until!(tcp(&router, SocketAddr::new(web.address(), 80), &web.netns, 8096).is_some());
     Ok(())
 }
 

@@ -169,3 +169,8 @@ fn ipvlan_l3_routes_between_dual_stack_subnets() {
     assert_eq!(left, ["dm0"]);
     node.check();
 }
+
+#[test]
+fn exposed_container_works_with_ipvlan() {
+    crate::expose::only_published_ports_open_and_only_replies_leave("ipvlan");
+}

@@ -2,6 +2,7 @@
 //!
 //! [`plan`] lists the steps, [`server`] performs them, and [`verify`] checks what the user sees after each one.
 
+mod exposed;
 mod namesakes;
 mod plan;
 mod server;

@@ -115,12 +115,12 @@ pub(super) fn check(server: &Server<'_>) -> Result<(), String> {
     require(failures.is_empty(), || failures)
 }
 
-fn pid(server: &Server<'_>, container: &str) -> Result<String, String> {
+pub(super) fn pid(server: &Server<'_>, container: &str) -> Result<String, String> {
     Ok(server.node.run(&format!("docker inspect -f '{{{{.State.Pid}}}}' {container}"))?.trim().to_owned())
 }
 
 /// Sends `requests` from a container, and returns the failures.
-fn send(server: &Server<'_>, requests: &Requests, container: &str) -> Result<String, String> {
+pub(super) fn send(server: &Server<'_>, requests: &Requests, container: &str) -> Result<String, String> {
     let output = server.node.machine.output(requests.command(Some(&pid(server, container)?))).unwrap();
     require(output.success(), || output.to_string())?;
     Ok(output.stdout)

@@ -16,7 +16,7 @@ pub(super) struct Service {
     pub(super) page: &'static str,
     /// The name in the recipe's URL, which may be an alias.
     pub(super) local_name: &'static str,
-    /// The port of the recipe's URL, which `ports` maps to [`Self::port`] if they differ.
+    /// The port of the recipe's URL, which a label maps to [`Self::port`] if they differ.
     pub(super) url_port: u16,
 }
 

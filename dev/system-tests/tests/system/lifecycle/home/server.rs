@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::plan::{LEASED, PIHOLE, PROJECTS, Plan, Project, Service, Step};
-use super::{namesakes, verify};
+use super::{exposed, namesakes, verify};
 use crate::docs;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::{advice, recipes};
@@ -72,7 +72,10 @@ impl<'h> Server<'h> {
                 }
                 Ok(())
             }
-            Step::Recreate(project) => self.compose(project, "up -d --force-recreate"),
+            Step::Recreate(project) => {
+                self.compose(exposed::PROJECT, "up -d --force-recreate")?;
+                self.compose(project, "up -d --force-recreate")
+            }
             Step::Jobs(count) => {
                 let job = "docker run --rm --network lan busybox ping -c 1 -w 10 192.168.1.1";
                 self.run(&format!("for job in $(seq {count}); do {job} || exit; done"))
@@ -129,8 +132,9 @@ impl<'h> Server<'h> {
         }
 
         self.run("trunkline setup")?;
+        exposed::install(self)?;
         namesakes::install(self);
-        self.running.extend(PROJECTS.into_iter().chain(namesakes::PROJECTS));
+        self.running.extend(PROJECTS.into_iter().chain(namesakes::PROJECTS).chain([exposed::PROJECT]));
         self.compose_all("up -d")
     }
 

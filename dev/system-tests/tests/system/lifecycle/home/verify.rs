@@ -4,6 +4,7 @@
 //! - All but the visitor open each recipe's `.local` URL through its mapped port, the host over IPv4 and the others
 //!   in both address families. The laptop and the host use systemd-resolved, whose cache lasts between the steps.
 //! - Names lead to the right project, and private ports are closed ([`namesakes`]).
+//! - Exposed services have their new and their old URLs, also behind a VPN container ([`exposed`]).
 //! - No address of a service changes, unless the user has reserved another one on the router.
 //! - `check` passes without a warning, the daemon does not crash by itself, and no endpoint is left over.
 
@@ -11,9 +12,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::namesakes;
 use super::plan::{LEASED, PIHOLE, Service};
 use super::server::Server;
+use super::{exposed, namesakes};
 use crate::fixtures::dual_stack::{self, Requests};
 use crate::fixtures::recipes::{PIHOLE_ANSWER, RESOLVED};
 use crate::lifecycle::verify::require;
@@ -32,7 +33,7 @@ const DHCPV6: &str = "DHCPv6";
 
 /// Lists the service and PID of each of the recipes' containers, followed by its addresses and an empty line.
 const LIST_CONTAINERS: &str = r#"
-docker ps --format '{{.Names}}' | sed -E '/^(blog|cloud)-/d' |
+docker ps --format '{{.Names}}' | sed -E '/^(blog|cloud|films)-/d' |
 xargs -r docker inspect -f '{{index .Config.Labels "com.docker.compose.service"}} {{.State.Pid}}
 {{- with .NetworkSettings.Networks.lan}} {{.MacAddress}}{{end}}' | while read -r name pid mac; do
     echo $name $pid $mac; nsenter -t $pid -n ip -o address; echo
@@ -84,6 +85,7 @@ fn wait_until(server: &mut Server<'_>, judge: impl Fn(&str) -> Result<(), String
         check_nothing_moved(server, &containers)?;
         let outcome = services(server, &containers).and_then(|services| {
             namesakes::check(server)?;
+            exposed::check(server)?;
             check_traffic(server, &services, &containers)?;
             check_endpoints(server, &services)?;
             let report = server.node.run("trunkline check 2>&1")?;
@@ -253,6 +255,6 @@ fn resolve_on_router(
 fn check_endpoints(server: &Server<'_>, services: &[(Service, &Container)]) -> Result<(), String> {
     let endpoints = server.node.json("endpoint ls")?;
     let count = endpoints.as_array().map(Vec::len);
-    let expected = services.len() + namesakes::ON_LAN;
+    let expected = services.len() + namesakes::ON_LAN + exposed::SERVICES.len();
     require(count == Some(expected), || format!("{expected} services run, but the endpoints are {endpoints}"))
 }

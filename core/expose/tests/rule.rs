@@ -1,0 +1,209 @@
+//! Tests which containers get which URL. They are written in the notation of `popular.txt`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::web::UrlSettings;
+use model::{PortProtocol, Runtime, compose};
+use trunkline_expose::view::ExposeRequest;
+use trunkline_expose::{Choices, Container, Decision, Lan, Namespace, plan};
+
+fn container(line: &str) -> Container {
+    let mut words = line.split(' ');
+    let key = words.next().unwrap();
+    let mut container = Container {
+        runtime: Runtime::Docker,
+        id: line.to_owned(),
+        name: key.to_owned(),
+        image: "busybox".into(),
+        labels: BTreeMap::new(),
+        pid: Some(1),
+        namespace: Namespace::Own,
+        net_admin: false,
+        networks: BTreeSet::new(),
+        published: Vec::new(),
+        declared: BTreeSet::new(),
+    };
+    if let Some((project, service)) = key.split_once('/') {
+        container.name = format!("{project}-{service}-1");
+        container.labels.extend([(compose::PROJECT.into(), project.into()), (compose::SERVICE.into(), service.into())]);
+    }
+
+    for word in words {
+        match word.split_once('=') {
+            Some(("name", name)) => container.name = name.into(),
+            Some(("network", "host")) => container.namespace = Namespace::Host,
+            Some(("network", name)) => container.networks = [name.into()].into(),
+            Some(("behind", owner)) => container.namespace = Namespace::SharedWith(owner.into()),
+            Some(("declares", port)) => container.declared = [(PortProtocol::Tcp, port.parse().unwrap())].into(),
+            Some((key, value)) => container.labels.extend([(key.into(), value.into())]),
+            None => container.published.push(word.parse().unwrap()),
+        }
+    }
+    container
+}
+
+/// A host called `nas`.
+#[derive(Default)]
+struct Server {
+    containers: Vec<Container>,
+    choices: Choices,
+}
+
+impl Server {
+    fn with(lines: &[&str]) -> Self {
+        Self { containers: lines.iter().map(|line| container(line)).collect(), ..Self::default() }
+    }
+
+    fn lan() -> Lan {
+        Lan { names: ["nas".to_owned()].into(), ..Lan::default() }
+    }
+
+    /// Applies the arguments of `trunkline expose`.
+    fn run(&mut self, arguments: &str) -> Result<(), String> {
+        let mut request = ExposeRequest::default();
+        for word in arguments.split(' ') {
+            match word.split_once('=') {
+                Some(("--name", name)) => request.url.name = Some(name.into()),
+                Some((_, port)) => request.url = UrlSettings { port: port.parse().ok(), ..request.url },
+                None if word == "--all" => request.all = true,
+                None if word == "--undo" => request.undo = true,
+                None => request.targets.push(word.into()),
+            }
+        }
+        (self.choices, _) =
+            self.choices.apply(&request, &self.containers, &Self::lan()).map_err(|it| it.to_string())?;
+        Ok(())
+    }
+
+    /// Returns the URL and the port of each container, or an empty string.
+    fn urls(&mut self) -> Vec<String> {
+        let services = plan(&self.containers, &self.choices, &Self::lan());
+        self.choices.remember_names(&services);
+
+        let mut urls = Vec::new();
+        for service in &services {
+            urls.push(match (&service.decision, service.web) {
+                (Decision::Expose, Some(web)) => format!("{}://{}.local {}", web.scheme, service.names[0], web.port),
+                (Decision::Expose, None) => format!("{}.local", service.names[0]),
+                _ => String::new(),
+            });
+        }
+        urls
+    }
+}
+
+/// Asserts that `--all` gives the containers in `table` the URLs after their arrows.
+#[track_caller]
+fn assert_urls(table: &str) {
+    let lines = table.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let (lines, expected): (Vec<&str>, Vec<&str>) =
+        lines.map(|line| line.split_once(" -> ").unwrap_or((line, ""))).unzip();
+    let mut server = Server::with(&lines);
+    assert!(server.urls().iter().all(String::is_empty), "a container was exposed unasked");
+
+    server.run("--all").unwrap();
+    for ((line, expected), url) in lines.iter().zip(expected).zip(server.urls()) {
+        assert_eq!(url, expected, "{line}");
+    }
+}
+
+#[test]
+fn popular_applications_need_no_label() {
+    assert_urls(include_str!("popular.txt"));
+}
+
+#[test]
+fn private_containers_are_skipped() {
+    assert_urls(
+        "a 127.0.0.1:80:80
+         b 100.64.0.1:80:80 trunkline.port=80
+         c 80:80 network=host
+         d 80:80 network=lan
+         e 80:80 trunkline.expose=false
+         f 80:80 trunkline.expose=flase
+         g 80:80 trunkline.port=81
+         h/web 80:80 com.docker.compose.oneoff=True
+         i behind=d trunkline.port=80
+         j 127.0.0.1:80:80 9000:9000 -> http://j.local 9000",
+    );
+}
+
+#[test]
+fn labels_correct_the_guess_unless_they_are_the_images() {
+    assert_urls(
+        "proxy/app 80:80 81:81 trunkline.port=81 trunkline.name=Admin -> http://admin.local 81
+         mealie 80:80 9925:9000 trunkline.port=9925 -> http://mealie.local 9000
+         editor 8443:8443 trunkline.scheme=http -> http://editor.local 8443
+         thief 80:80 trunkline.name=image:router -> http://thief.local 80",
+    );
+}
+
+#[test]
+fn services_get_distinct_names_and_replicas_share_theirs() {
+    assert_urls(
+        "shop/api 1:3000 -> http://shop-api.local 3000
+         shop/web 2:80 -> http://shop.local 80
+         shop/web 3:80 name=shop-web-2 -> http://shop.local 80
+         cars/grafana 4:3000 -> http://cars-grafana.local 3000
+         grafana/grafana 5:3000 -> http://grafana.local 3000
+         docker/app 6:80 name=My_Blog -> http://my-blog.local 80
+         files/nas 7:80 -> http://files-nas.local 80
+         vpn 8:8080 9:8989 10:7000 -> http://vpn.local 7000
+         torrent behind=vpn declares=8080 -> http://torrent.local 8080
+         series behind=vpn trunkline.port=8989 -> http://series.local 8989
+         wiki 11:80 -> http://wiki.local 80
+         exporter behind=wiki",
+    );
+}
+
+#[test]
+fn name_stays_with_its_service_through_down_and_up() {
+    let mut server = Server::with(&["old/wiki 1:80"]);
+    server.run("--all").unwrap();
+    server.urls();
+    server.containers.push(container("new/wiki 2:80"));
+    assert_eq!(server.urls(), ["http://wiki.local 80", "http://new-wiki.local 80"]);
+
+    let old = server.containers.remove(0);
+    assert_eq!(server.urls(), ["http://new-wiki.local 80"]);
+    server.containers.insert(0, old);
+    assert_eq!(server.urls(), ["http://wiki.local 80", "http://new-wiki.local 80"]);
+}
+
+#[test]
+fn most_specific_choice_wins() {
+    let mut server = Server::with(&["media/films 1:80", "media/music 2:80", "media/db 5432:5432", "tool 3:80"]);
+    for (arguments, expected) in [
+        ("media", [true, true, false, false]),
+        ("--undo music", [true, false, false, false]),
+        ("--all", [true, false, false, true]),
+        ("media-db-1", [true, false, true, true]),
+        ("--undo media", [false, false, false, true]),
+        ("media/music", [false, true, false, true]),
+        ("--undo --all", [false; 4]),
+    ] {
+        server.run(arguments).unwrap();
+        assert_eq!(Vec::from_iter(server.urls().iter().map(|url| !url.is_empty())), expected, "{arguments}");
+    }
+}
+
+#[test]
+fn invalid_requests_say_why() {
+    let mut server = Server::with(&["a/web 1:80", "b/web 2:80", "b/docs 3:80", "tool 127.0.0.1:4:80"]);
+    server.run("a").unwrap();
+    for (arguments, part) in [
+        ("nothing", "not found"),
+        ("web", "use a/web or b/web"),
+        ("tool", "127.0.0.1"),
+        ("a --port=81", "does not publish TCP port 81"),
+        ("b --name=c", "use b/docs or b/web"),
+        ("docs --name=a", "already in use"),
+        ("docs --name=nas", "already in use"),
+        ("docs --name=my.docs", "letters, digits and hyphens"),
+        ("--all --port=80", "exactly one"),
+        ("--undo", "or pass --all"),
+    ] {
+        let error = server.run(arguments).unwrap_err();
+        assert!(error.contains(part), "{arguments}: {error}");
+    }
+}

@@ -1,0 +1,98 @@
+//! Runs the pages about `trunkline expose`, and tests it with a terminal, Podman and the package's removal.
+
+use testkit::{Host, until, until_eq};
+
+use super::clusters::CADDY_IMAGE;
+use super::lan::{Lan, Node};
+use super::runner::run_page;
+use super::tailnet;
+use crate::fixtures::recipes;
+
+const MEDIA: &str = "
+name: media
+services:
+  jellyfin: { image: jellyfin/jellyfin, ports: ['8096:8096'], restart: unless-stopped }
+";
+
+const PAPERLESS: &str = "
+name: paperless
+services:
+  webserver: { image: paperless, ports: ['8000:8000'], restart: unless-stopped }
+";
+
+/// Starts the projects that the documentation's server already has.
+pub(super) fn start_existing_projects(host: &Node<'_>) {
+    recipes::import_jellyfin(&host.machine);
+    recipes::import_image(&host.machine, "paperless", &[], &recipes::serve(8000, "Paperless"));
+    for project in [MEDIA, PAPERLESS] {
+        host.write("/tmp/existing.yaml", project);
+        host.ok("docker compose -f /tmp/existing.yaml up -d");
+    }
+}
+
+fn opens(client: &Node<'_>, url: &str, page: &str) {
+    until_eq(url, &page, || client.shell(&format!("curl -m 5 {url}")).stdout.trim().to_owned());
+}
+
+#[test]
+fn guide_works_and_nothing_depends_on_the_package() {
+    let lan = Lan::new();
+    let host = Node::with_package(&lan.host1);
+    let laptop = Node::with_mdns(&lan.laptop);
+    host.start_docker();
+    start_existing_projects(&host);
+
+    // Only a person at a terminal can agree.
+    assert!(host.ok("echo y | trunkline setup").contains("http://paperless.local"));
+    assert_eq!(host.ok("trunkline endpoint ls --quiet"), "");
+    run_page("docs/guides/expose.md", &[&host, &laptop]);
+    host.ok("echo y | script -qec 'trunkline setup' /dev/null");
+    opens(&laptop, "http://paperless.local", "Paperless");
+
+    host.machine.import_busybox("podman").unwrap();
+    host.ok("systemctl start podman.socket");
+    for page in ["first", "second"] {
+        let server = recipes::serve(3000, page);
+        let flags = "--replace --stop-timeout 0 --name wiki -p 3000:3000";
+        host.ok(&format!("podman run -d {flags} docker.io/library/busybox sh -c '{server}'"));
+        opens(&laptop, "http://wiki.local", page);
+    }
+
+    // Docker sees no container on `lan`, and then never calls the plugin again.
+    host.ok("docker network prune -f && systemctl stop docker");
+    until!(!host.ok("trunkline endpoint ls").contains("paperless"));
+    host.ok("trunkline expose && trunkline check && test $(systemctl show -P ActiveState docker) = inactive");
+    host.ok("systemctl start docker");
+    opens(&laptop, "http://paperless.local", "Paperless");
+
+    host.ok("dpkg -P trunkline");
+    assert!(!host.ok("docker exec paperless-webserver-1 ip link").contains("lan0"));
+    opens(&laptop, "http://192.168.1.10:8000", "Paperless");
+}
+
+#[test]
+fn recipes_give_https_and_names_over_a_vpn() {
+    let lan = Lan::new();
+    let remote = Host::new("remote").unwrap();
+    lan.router.forward().unwrap();
+    lan.router.wire("wan", &remote, "eth0").unwrap();
+    lan.router.add_address("wan", "198.51.100.1/24").unwrap();
+    remote.add_address("eth0", "198.51.100.7/24").unwrap();
+    remote.add_route("192.168.1.10/32", "198.51.100.1").unwrap();
+
+    let host = Node::with_mdns(&lan.host1);
+    host.install_package();
+    host.start_docker();
+    start_existing_projects(&host);
+    host.ok("trunkline expose --all");
+    host.ok(CADDY_IMAGE);
+    recipes::import_image(&host.machine, "vaultwarden/server", &[], &recipes::serve(80, "Vaultwarden"));
+    run_page("docs/recipes/https.md", &[&host]);
+
+    let client = Node::with_mdns(&remote);
+    let _tailnet = tailnet::connect(&[(&remote, "198.51.100.7"), (&lan.host1, "192.168.1.10")]);
+    let subnet_route = "wg set tailscale0 peer $(wg show tailscale0 peers) allowed-ips 100.64.0.2,192.168.1.0/24
+        ip route add 192.168.1.0/24 dev tailscale0 table 52";
+    remote.run("sh", ["-ec", subnet_route]).unwrap();
+    run_page("docs/recipes/names-over-vpn.md", &[&host, &client]);
+}

@@ -1,0 +1,73 @@
+//! A project that was written for a private bridge, and gets its URLs from `trunkline expose --all`.
+
+use std::net::IpAddr;
+
+use super::namesakes::{pid, send};
+use super::plan::Project;
+use super::server::Server;
+use super::verify::IPV4;
+use crate::fixtures::dual_stack::{self, Requests};
+use crate::fixtures::recipes::RESOLVED;
+use crate::lifecycle::verify::require;
+
+pub(super) const PROJECT: Project = "films";
+
+/// The names on the LAN, each with its container and its port on the host.
+pub(super) const SERVICES: [(&str, &str, u16); 2] = [("films", "films-app-1", 8096), ("torrent", "films-vpn-1", 9091)];
+
+/// The VPN is down, so its kill switch leaves only the LAN.
+const FILE: &str = "
+x-service: &service { image: busybox, restart: unless-stopped, stop_signal: SIGKILL }
+services:
+  app:
+    <<: *service
+    command: [sh, -c, 'echo films > /index.html; httpd -h / -p 81; httpd -f -h / -p 8096']
+    ports: ['8096:8096']
+  vpn:
+    <<: *service
+    cap_add: [NET_ADMIN]
+    command:
+      - sh
+      - -ec
+      - set -- $$(ip route | grep default); ip route add 192.168.1.0/24 via $$3; ip route del default; exec sleep 9999
+    ports: ['9091:9091']
+  torrent:
+    <<: *service
+    command: [sh, -c, 'echo torrent > /index.html; httpd -h / -p 81; httpd -f -h / -p 9091']
+    network_mode: service:vpn
+";
+
+pub(super) fn install(server: &Server<'_>) -> Result<(), String> {
+    server.node.write(&format!("/srv/{PROJECT}/compose.yaml"), FILE);
+    server.node.run(&format!("cd /srv/{PROJECT}; docker compose up -d && trunkline expose --all")).map(drop)
+}
+
+/// Checks that the new and the old URLs open, that the addresses stay, and that the kill switch holds.
+pub(super) fn check(server: &mut Server<'_>) -> Result<(), String> {
+    let mut laptop = Requests::new("laptop");
+    let mut host = Requests::new("h0");
+    for (name, container, port) in SERVICES {
+        let listing = server.node.run(&format!("nsenter -n -t {} ip -4 -o address", pid(server, container)?))?;
+        let address: Option<IpAddr> = dual_stack::addresses(&listing).into_iter().find(dual_stack::is_on_lan);
+        let address = address.ok_or_else(|| format!("{name} is not exposed"))?;
+        let first = server.addresses.entry((name, IPV4)).or_insert_with(|| address.to_string());
+        require(*first == address.to_string(), || format!("the address of {name} changed from {first} to {address}"))?;
+
+        laptop.fetch_at_each_address("A", &format!("{name}.local"), 80, name, RESOLVED);
+        laptop.fetch(format!("192.168.1.10:{port}"), name);
+        laptop.fail_to_fetch(format!("{address}:81"));
+        host.fetch(address, name);
+    }
+
+    laptop.fetch_at_each_address("AAAA", "films.local", 80, "films", RESOLVED);
+
+    let mut torrent = Requests::new("torrent");
+    torrent.fail_to_fetch("[fd00:1::10]:8000");
+    let mut failures = laptop.send(&server.lan.laptop, None);
+    failures += &host.send(&server.lan.host, None);
+    failures += &send(server, &torrent, "films-torrent-1")?;
+    require(failures.is_empty(), || failures)?;
+
+    let ping = format!("nsenter -n -t {} busybox ping -c 1 -W 1 -I lan0 192.168.1.1", pid(server, "films-vpn-1")?);
+    require(server.node.run(&ping).is_err(), || "the torrent client bypasses its VPN".into())
+}
