@@ -247,6 +247,13 @@ impl Endpoint {
     /// The maximum number of learned addresses. The kernel's own limit for SLAAC is 16 (`max_addresses`).
     pub const MAX_LEARNED: usize = 32;
 
+    /// Returns whether the endpoint takes IPv6 addresses from the routers of its `network`.
+    ///
+    /// An exposed container with `NET_ADMIN` may run a VPN, and a torrent client would tell its peers such an address.
+    pub fn accepts_ra(&self, network: &Network) -> bool {
+        network.settings.accept_ra && !(self.exposed.is_some() && self.container.net_admin)
+    }
+
     /// Returns the addresses by which DNS, host access and policies know the endpoint on its `network`.
     pub fn ips(&self, network: &Network) -> Vec<IpAddr> {
         self.ep_iface.addresses().chain(self.learned_on(network)).map(|address| address.addr()).collect()

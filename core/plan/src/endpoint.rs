@@ -50,20 +50,20 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     }
 
     let plan = LinkPlan {
-        sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), settings.accept_ra),
+        sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), endpoint.accepts_ra(network)),
         addresses: endpoint.ep_iface.addresses().collect(),
         dad: settings.dad,
         routes,
         ..LinkPlan::new(link)
     };
-    if endpoint.exposed.is_some() { crate::exposed::link(plan, endpoint) } else { plan }
+    if endpoint.exposed.is_some() { crate::exposed::link(plan) } else { plan }
 }
 
 /// Returns whether to enable IPv6. It stays enabled on an interface without addresses, which the container configures.
 fn wants_ipv6(network: &Network, endpoint: &Endpoint) -> bool {
     let interface = &endpoint.ep_iface;
     let has_ipv6_route = endpoint.routes.iter().flatten().any(|route| route.destination.addr().is_ipv6());
-    interface.addrv6.is_some() || interface.addr.is_none() || network.settings.accept_ra || has_ipv6_route
+    interface.addrv6.is_some() || interface.addr.is_none() || endpoint.accepts_ra(network) || has_ipv6_route
 }
 
 /// Returns the IPv6 sysctls for a link that ignores router advertisements.

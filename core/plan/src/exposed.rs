@@ -25,16 +25,12 @@ const ICMPV6: u8 = 58;
 
 /// Adapts the plan of an ordinary endpoint. Addresses without a prefix add no route, and programs that trust the
 /// subnets of their interfaces do not start to trust the LAN.
-pub(crate) fn link(ordinary: LinkPlan, endpoint: &Endpoint) -> LinkPlan {
+pub(crate) fn link(ordinary: LinkPlan) -> LinkPlan {
     let mut plan = ordinary;
     plan.link.name = LinkNameSpec::Numbered(LINK_PREFIX.into());
     plan.addresses = plan.addresses.iter().map(|address| address.addr().into()).collect();
     plan.routes.clear();
 
-    // A container with `NET_ADMIN` may run a VPN. A torrent client would tell its peers a public IPv6 address.
-    if endpoint.container.net_admin && endpoint.ep_iface.addrv6.is_none() {
-        plan.sysctls = endpoint::static_ipv6_sysctls(false);
-    }
     plan.sysctls.retain(|sysctl| !sysctl.key.starts_with("accept_ra_rt_info"));
     plan.sysctls.extend([
         Sysctl::ipv6("accept_ra_defrtr", "0"),

@@ -2,18 +2,22 @@
 //!
 //! The [`expose`] crate decides what these endpoints are, and the daemon follows the runtimes' containers.
 
+use std::collections::BTreeMap;
+
 use expose::{Choices, Lan, Service};
+use ledger::{Holder, Input};
 use model::request::Target;
 use model::view::EndpointView;
 use model::{Container, Endpoint, EndpointId, EndpointOptions, ErrorCode, Labels, Name, Network, NetworkId, mdns};
 use store::Txn;
 
-use crate::addresses::{docker_assignments, kept};
+use crate::addresses::{claims, docker_assignments};
 use crate::context::Context;
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::request::EndpointRequest;
 use crate::endpoints::{detach, target};
 use crate::managers::set::Managers;
+use crate::registry::Registry;
 use crate::registry::index::Key;
 use crate::schema::access;
 use crate::views::objects;
@@ -158,9 +162,40 @@ impl<'a> Exposed<'a> {
         detach::lock_and_detach(self.cx, self.managers, id)
     }
 
-    /// Returns the lease of the detached `container`, which is no longer to be exposed.
-    pub fn release(self, container: &str) {
-        let is_final = true;
-        kept::container_removed(self.cx, self.managers, container, is_final);
+    /// Returns the names of the containers that were exposed and whose addresses are kept, by container ID.
+    pub fn stopped(self) -> BTreeMap<String, String> {
+        let registry = self.cx.registry.lock();
+        let mut stopped = BTreeMap::new();
+        for (_, Holder { container, .. }) in former_holders(&registry) {
+            if let (Some(id), Some(name)) = (&container.id, &container.name) {
+                stopped.insert(id.to_string(), name.to_string());
+            }
+        }
+        stopped
     }
+
+    /// Gives up the address and the lease of the detached `container`, which is no longer to be exposed.
+    pub fn release(self, container: &str) {
+        let mut registry = self.cx.registry.lock();
+        for (key, holder) in former_holders(&registry) {
+            if holder.container.id.as_ref().is_some_and(|id| id.as_str() == container) {
+                registry.update_ledger(Input::Erase(key, Box::new(holder)));
+            }
+        }
+        drop(registry);
+
+        claims::flush_or_defer(self.cx);
+        self.managers.dhcp.release_ended(self.cx);
+    }
+}
+
+/// Returns the idle addresses of containers that no runtime attached, as claim keys.
+fn former_holders(registry: &Registry) -> Vec<(String, Holder)> {
+    let mut found = Vec::new();
+    for slot in registry.ledger().slots().filter(|slot| slot.is_idle()) {
+        for tenancy in slot.tenancies().iter().filter(|tenancy| tenancy.assignment.holder.runtime.is_none()) {
+            found.push((slot.place.key.clone(), tenancy.assignment.holder.clone()));
+        }
+    }
+    found
 }

@@ -92,7 +92,7 @@ impl DhcpManager {
         let registry = cx.registry.lock();
         for endpoint in registry.endpoints.values() {
             let Some(network) = registry.networks.get(&endpoint.network) else { continue };
-            let uses_dhcp6 = network.settings.accept_ra && network.settings.dhcp;
+            let uses_dhcp6 = endpoint.accepts_ra(network) && network.settings.dhcp;
             let is_new = now.0.saturating_sub(endpoint.created.0) < FAST_POLL_PERIOD_MS;
             if uses_dhcp6 && is_new {
                 return FAST_POLL_INTERVAL;
@@ -261,7 +261,8 @@ fn autoconf_endpoints(cx: &Context, filter: impl Fn(&Endpoint) -> bool) -> Vec<(
     let mut endpoints = Vec::new();
     for network in registry.ready_networks().filter(|network| network.settings.accept_ra) {
         for endpoint in registry.endpoints.on(&network.id) {
-            if filter(endpoint)
+            if endpoint.accepts_ra(network)
+                && filter(endpoint)
                 && !registry.endpoints.is_changing(&endpoint.id)
                 && namespaces::netns_of(&endpoint.attachment) != Netns::Host
             {

@@ -30,7 +30,7 @@ fn drift(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLi
     // The caller's copy may predate an update.
     let mut missing: BTreeSet<IpAddr> = BTreeSet::new();
     if let Some(current) = registry.networks.get(&network.id).filter(|current| current.settings.host_access) {
-        let uses_ipv6 = endpoint.ep_iface.addrv6.is_some() || current.settings.accept_ra;
+        let uses_ipv6 = endpoint.ep_iface.addrv6.is_some() || endpoint.accepts_ra(current);
         missing.extend(lan_sources::reachable_addresses(&registry, current));
         missing.extend(host_gateway::addresses(&registry, current, endpoint));
         let has_ipv6 = uses_ipv6 && links.link.mtu >= MIN_IPV6_MTU;

@@ -148,6 +148,12 @@ impl Exposer {
             self.progress.lock().failures.retain(|id, _| !concerned.contains(id));
             self.wake();
         }
+        if request.undo && !request.dry_run {
+            // The background thread does this for the containers that are running.
+            for id in exposed.stopped().keys().filter(|id| request.all || concerned.contains(*id)) {
+                exposed.release(id);
+            }
+        }
         Ok(if request.undo {
             ExposeReport { all: after.all, ..undone }
         } else {
