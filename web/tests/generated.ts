@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { PHONE, gone, launch, open, partsOf, shown, until } from "./support/browser";
-import { attach, generateTopology } from "./support/generator";
+import { attach, generateServer, generateTopology } from "./support/generator";
 import { GeneratedServer, TOKEN } from "./support/server";
 import { step } from "./support/steps";
 
@@ -273,6 +273,31 @@ async function phone() {
   server.close();
 }
 
+async function standaloneHost() {
+  const server = new GeneratedServer(generateServer(30));
+  const session = await open(browser, `${await server.listen()}#token=${TOKEN}`);
+  const { page } = session;
+  const table = page.getByRole("table", { name: "Services" });
+
+  await step(session, "a standalone host starts with its services, and links only those that run", async () => {
+    await shown(table.getByText("http://wiki.local"));
+    assert.equal(await table.locator("a.url").count(), 29);
+    await table.getByRole("link", { name: "pihole-3", exact: true }).click();
+    await shown(partsOf(page).title("pihole-3"));
+  });
+
+  await step(session, "services fit a phone, and can be filtered by state", async () => {
+    await page.setViewportSize(PHONE.viewport);
+    await shown(table.getByText("80, 81"));
+    assert.equal(await page.locator(".page").evaluate((view) => view.scrollWidth - view.clientWidth), 0);
+    await page.getByLabel("Filter").fill("stopped");
+    await until(async () => (await table.locator("tbody tr").count()) === 1);
+  });
+  await page.close();
+  server.close();
+}
+
+await standaloneHost();
 await largeCluster();
 await features();
 await lan();

@@ -7,7 +7,7 @@ use model::{DriverKind, HostId, NetworkId, Subject};
 
 use crate::map::{Attachment, Endpoint, Host, Network, Store, Topology};
 use crate::report::{Inventory, Report};
-use crate::{Purpose, events, urls};
+use crate::{Purpose, events, service, urls};
 
 /// The outcome of querying one host.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +79,7 @@ impl Topology {
             hosts: sources.hosts.iter().map(|(view, reply)| host(view, *reply)).collect(),
             networks,
             endpoints,
+            services: Vec::new(),
             events: events::merge(&reports),
         };
 
@@ -89,6 +90,9 @@ impl Topology {
                 findings.retain(|finding| adds_to(own.unwrap_or_default(), host, finding));
             }
             topology.add_findings(&host.id, &findings);
+        }
+        if let Some((_, report)) = reports.iter().find(|(host, _)| host.this) {
+            topology.services = service::with_findings(&report.services, &report.findings);
         }
         topology
     }

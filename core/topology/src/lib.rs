@@ -11,6 +11,7 @@ mod events;
 mod findings;
 mod map;
 mod report;
+mod service;
 mod subnet;
 #[cfg(test)]
 mod tests;
@@ -20,4 +21,5 @@ pub use assemble::{Reply, Sources};
 pub use events::MAX_EVENTS;
 pub use map::{Attachment, Endpoint, Finding, Host, HostEvent, Interface, Network, Store, Topology};
 pub use report::{Inventory, Report};
+pub use service::{Audience, OpenPorts, Service, ServiceState};
 pub use subnet::{Purpose, Range, Reserved, Subnet};

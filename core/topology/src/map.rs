@@ -4,12 +4,14 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use model::view::{EndpointPolicy, Event, HostState, MulticastMode, StoreState};
+use model::web::WebPort;
 use model::{
     Bandwidth, DriverKind, EndpointId, FindingCode, HostId, MacAddr, NetworkId, PublishedPorts, Runtime, Subject,
     Timestamp, Vni,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::service::Service;
 use crate::subnet::Subnet;
 
 /// The hosts, networks and endpoints of a cluster or a standalone host, with their problems.
@@ -31,6 +33,9 @@ pub struct Topology {
     pub networks: Vec<Network>,
     /// Endpoints, sorted by name.
     pub endpoints: Vec<Endpoint>,
+    /// The LAN containers of a standalone host, including the stopped ones, sorted by name. Empty in a cluster.
+    #[serde(default)]
+    pub services: Vec<Service>,
     /// The most recent events of all hosts, oldest first.
     pub events: Vec<HostEvent>,
 }
@@ -170,6 +175,9 @@ pub struct Endpoint {
     /// networks. The host that serves the request derives them from the other fields.
     #[serde(default)]
     pub urls: Vec<String>,
+    /// The container's port to which port 80 or 443 leads.
+    #[serde(default)]
+    pub web_port: Option<WebPort>,
     /// Network ID.
     pub network: NetworkId,
     /// Host ID.

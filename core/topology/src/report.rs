@@ -5,6 +5,7 @@ use model::view::{self, EndpointView, Event, NetworkView};
 use serde::{Deserialize, Serialize};
 
 use crate::map::{Attachment, Endpoint, Interface, Network};
+use crate::service::Service;
 use crate::subnet::Subnet;
 
 /// A host's description of itself. Hosts of different versions exchange it, so new fields need defaults.
@@ -13,6 +14,8 @@ use crate::subnet::Subnet;
 pub struct Report {
     /// All networks, and the host's own endpoints.
     pub inventory: Inventory,
+    /// The services of a standalone host.
+    pub services: Vec<Service>,
     /// The host's interfaces.
     pub interfaces: Vec<Interface>,
     /// The problems that the host detects.
@@ -67,7 +70,7 @@ fn network(observer: &HostId, view: &NetworkView) -> Network {
     }
 }
 
-fn endpoint(view: &EndpointView) -> Endpoint {
+pub(crate) fn endpoint(view: &EndpointView) -> Endpoint {
     let learned = view.advertised.iter().filter(|address| !view.addresses.contains(address));
     Endpoint {
         id: view.id.clone(),
@@ -75,6 +78,7 @@ fn endpoint(view: &EndpointView) -> Endpoint {
         aliases: view.aliases.clone(),
         mdns_names: view.mdns_names.clone(),
         urls: Vec::new(),
+        web_port: view.web_port,
         network: view.network_id.clone(),
         host: view.host.clone(),
         runtime: view.runtime(),

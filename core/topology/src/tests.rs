@@ -53,6 +53,7 @@ fn endpoint(id: u8, name: &str, host: u8) -> Endpoint {
         aliases: vec![],
         mdns_names: vec![],
         urls: vec![],
+        web_port: None,
         network: NetworkId::from_entropy([1; 32]),
         host: host_id(host),
         runtime: None,

@@ -4,7 +4,7 @@ use model::{DriverKind, PortProtocol, PublishedPorts};
 
 use crate::map::{Endpoint, Network};
 
-/// Returns a URL for each mapping of `endpoint` that looks like a web server's, with the shortest first.
+/// Returns a URL for each mapping of `endpoint` that looks like a web server's, with its web port's first.
 ///
 /// The host is the container's first `.local` name, or else its IPv4 address. Another host may have reported the name,
 /// so it is used only if it cannot change the meaning of a URL.
@@ -12,14 +12,33 @@ pub(crate) fn of(endpoint: &Endpoint, network: &Network) -> Vec<String> {
     if network.driver == DriverKind::Overlay || network.internal {
         return Vec::new();
     }
-    let name = endpoint.mdns_names.iter().find(|name| is_local_name(name)).cloned();
-    let address = endpoint.addresses.iter().map(ipnet::IpNet::addr).find(std::net::IpAddr::is_ipv4);
-    let Some(host) = name.or(address.map(|address| address.to_string())) else { return Vec::new() };
+    mapped(endpoint)
+}
 
-    let mut urls: Vec<String> = endpoint.published.iter().filter_map(|ports| url(&host, ports)).collect();
+/// Returns the URLs of an endpoint that is known to be on a LAN.
+pub(crate) fn mapped(endpoint: &Endpoint) -> Vec<String> {
+    let Some(host) = host(endpoint) else { return Vec::new() };
+    let web = endpoint.web_port;
+    let others = endpoint.published.iter().filter(|ports| web.is_none_or(|web| web.port != ports.endpoint));
+
+    let mut urls: Vec<String> = others.filter_map(|ports| url(&host, ports)).collect();
     urls.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
+    if let Some(web) = web {
+        urls.insert(0, format!("{}://{host}", web.scheme));
+    }
     urls.dedup();
     urls
+}
+
+/// Returns the URL of a TCP `port` on which the container listens, if that is usually a web server's.
+pub(crate) fn of_listener(endpoint: &Endpoint, port: u16) -> Option<String> {
+    Some(format_url(web_scheme(port)?, &host(endpoint)?, port))
+}
+
+fn host(endpoint: &Endpoint) -> Option<String> {
+    let name = endpoint.mdns_names.iter().find(|name| is_local_name(name)).cloned();
+    let address = endpoint.addresses.iter().map(ipnet::IpNet::addr).find(std::net::IpAddr::is_ipv4);
+    name.or(address.map(|address| address.to_string()))
 }
 
 fn is_local_name(name: &str) -> bool {
@@ -42,9 +61,13 @@ fn url(host: &str, ports: &PublishedPorts) -> Option<String> {
         None if ports.endpoint < 1024 => return None,
         None => web_scheme(ports.host)?,
     };
-    match (scheme, ports.host) {
-        ("http", 80) | ("https", 443) => Some(format!("{scheme}://{host}")),
-        (_, port) => Some(format!("{scheme}://{host}:{port}")),
+    Some(format_url(scheme, host, ports.host))
+}
+
+fn format_url(scheme: &str, host: &str, port: u16) -> String {
+    match (scheme, port) {
+        ("http", 80) | ("https", 443) => format!("{scheme}://{host}"),
+        _ => format!("{scheme}://{host}:{port}"),
     }
 }
 

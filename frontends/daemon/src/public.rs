@@ -204,6 +204,7 @@ impl Redact for EndpointView {
             bandwidth: self.bandwidth,
             // Any local user can connect to these ports, and `status` derives its URLs from them.
             published: self.published,
+            private_ports: self.private_ports,
             egress: None,
             policy: None,
             lease: None,
@@ -212,6 +213,14 @@ impl Redact for EndpointView {
             health: self.health.redact(),
             created: self.created,
         }
+    }
+}
+
+impl Redact for topology::Service {
+    fn redact(self) -> Self {
+        // Any local user can find the open ports by connecting to them.
+        let Self { name, endpoint, state, lan_name, url, address, open } = self;
+        Self { name, endpoint, state, lan_name, url, address, open }
     }
 }
 

@@ -8,7 +8,19 @@ export interface Topology {
   hosts: Host[];
   networks: Network[];
   endpoints: Endpoint[];
+  /** The LAN containers of a standalone host, including the stopped ones. */
+  services: Service[];
   events: HostEvent[];
+}
+
+export interface Service {
+  name: string;
+  endpoint: string | null;
+  state: "running" | "not_ready" | "stopped" | "problem";
+  lan_name: string | null;
+  url: string | null;
+  address: string | null;
+  open: { to: "lan" | "policy" | "internet" | "project"; ports: string }[];
 }
 
 export interface Store {

@@ -6,21 +6,23 @@ import { type Cluster, findItem } from "../model/cluster";
 import { Panel, focusPanel } from "../panel/Panel";
 import { useDisplay } from "../state/display";
 import { useLive } from "../state/live";
-import { useRoute } from "../state/route";
+import { useRoute, useView } from "../state/route";
 import { Dialog } from "../ui/Controls";
 import { classes } from "../ui/classes";
 import { AddressView } from "../views/AddressView";
 import { ListView } from "../views/ListView";
+import { ServicesView } from "../views/ServicesView";
 import { Header } from "./Header";
 import { Notices } from "./Notices";
 import { Loading, NoNetworks, Offline, Unlock } from "./Screens";
 import { SearchDialog } from "./SearchDialog";
 import { HelpDialog, useShortcuts } from "./Shortcuts";
 
-const VIEW_COMPONENTS = { map: MapView, list: ListView, addresses: AddressView };
+const VIEW_COMPONENTS = { services: ServicesView, map: MapView, list: ListView, addresses: AddressView };
 
 function Workspace({ cluster }: { cluster: Cluster }) {
-  const { view, panel } = useRoute();
+  const panel = useRoute((route) => route.panel);
+  const view = useView(cluster);
   const dialog = useDisplay((display) => display.dialog);
   const isStale = useLive((live) => live.error !== null);
   const selected = panel && panel.kind !== "explain" ? findItem(cluster, panel.kind, panel.slug) : undefined;

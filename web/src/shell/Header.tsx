@@ -1,25 +1,26 @@
 /** The top bar, with the navigation. On a phone, the navigation moves to the bottom of the screen. */
 
-import { Grid3x3, Keyboard, List, Lock, Moon, Network, Route, Search, Sun } from "lucide-react";
+import { Globe, Grid3x3, Keyboard, List, Lock, Moon, Network, Route, Search, Sun } from "lucide-react";
 import type { Cluster } from "../model/cluster";
 import { showDialog, toggleTheme, useDisplay } from "../state/display";
 import { useLive } from "../state/live";
-import { VIEWS, openExplain, useHref, useRoute } from "../state/route";
+import { openExplain, useHref, useView, viewsOf } from "../state/route";
 import { IconButton } from "../ui/Controls";
 import { HealthDot } from "../ui/Health";
 
 const TABS = {
+  services: { label: "Services", icon: <Globe /> },
   map: { label: "Map", icon: <Network /> },
   list: { label: "List", icon: <List /> },
   addresses: { label: "Addresses", icon: <Grid3x3 /> },
 };
 
-function Navigation() {
-  const current = useRoute((route) => route.view);
+function Navigation({ cluster }: { cluster: Cluster }) {
+  const current = useView(cluster);
   const href = useHref();
   return (
     <nav className="tabs" aria-label="Views">
-      {VIEWS.map((view) => (
+      {viewsOf(cluster).map((view) => (
         <a key={view} href={href({ view })} aria-current={view === current ? "page" : undefined}>
           {TABS[view].icon} {TABS[view].label}
         </a>
@@ -44,7 +45,7 @@ export function Header({ cluster }: { cluster: Cluster | null }) {
       <h1>
         <img src="favicon.svg" alt="" width={24} height={24} /> Trunkline
       </h1>
-      {cluster && <Navigation />}
+      {cluster && <Navigation cluster={cluster} />}
       <div className="top-actions">
         {cluster && (
           <>

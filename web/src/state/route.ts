@@ -2,14 +2,17 @@
 
 import { create } from "zustand";
 import { setToken } from "../api/client";
-import type { Item } from "../model/cluster";
+import type { Cluster, Item } from "../model/cluster";
 import { narrowScreen } from "./display";
 
-export const VIEWS = ["map", "list", "addresses"] as const;
+const VIEWS = ["services", "map", "list", "addresses"] as const;
 const KINDS = ["host", "network", "endpoint"] as const;
 
+type View = (typeof VIEWS)[number];
+
 export interface Route {
-  view: (typeof VIEWS)[number];
+  /** Null until the user has chosen one. See `useView`. */
+  view: View | null;
   /** The content of the side panel. Null shows the overview. */
   panel: { kind: Item["kind"]; slug: string } | { kind: "explain"; from: string; to: string } | null;
   /** The subnet that the address map shows, as `NETWORK/PREFIX`. */
@@ -24,7 +27,7 @@ function parse(fragment: string): Route {
   const kind = KINDS.find((candidate) => params.has(candidate));
   const explain = { kind: "explain", from: params.get("from") ?? "", to: params.get("to") ?? "" } as const;
   return {
-    view: VIEWS.find((view) => view === path) ?? (narrowScreen.matches ? "list" : "map"),
+    view: VIEWS.find((view) => view === path) ?? null,
     panel: kind ? { kind, slug: params.get(kind) ?? "" } : params.has("from") ? explain : null,
     subnet: params.get("subnet"),
     block: params.get("block"),
@@ -42,10 +45,22 @@ function format({ view, panel, subnet, block }: Route): string {
     params.set(panel.kind, panel.slug);
   }
   const query = params.toString().replaceAll("%2F", "/").replaceAll("%3A", ":");
-  return `#/${view}${query && "?"}${query}`;
+  return `#/${view ?? ""}${query && "?"}${query}`;
 }
 
 export const useRoute = create<Route>(() => parse(location.hash));
+
+export const viewsOf = ({ topology }: Cluster) =>
+  VIEWS.filter((view) => view !== "services" || topology.services.length > 0);
+
+/** Returns the view to show. A standalone host starts with its services, and a cluster with its map. */
+export function useView(cluster: Cluster): View {
+  const chosen = useRoute((route) => route.view);
+  const views = viewsOf(cluster);
+  if (chosen && views.includes(chosen)) return chosen;
+  if (views.includes("services")) return "services";
+  return narrowScreen.matches ? "list" : "map";
+}
 
 /** Returns a function that gives the link to the current route with some changes. */
 export function useHref(): (change: Partial<Route>) => string {

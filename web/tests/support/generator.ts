@@ -83,12 +83,26 @@ export function generateTopology(hostCount: number, endpointCount: number): Topo
   const networks = NETWORKS.slice(0, endpointCount > 100 ? 4 : 3).map(network);
   const store = { name: "etcd://10.0.0.11:2379", state: { state: "reachable" as const, since: 0 }, findings: [] };
   const flags = { clustered: true, redacted: false, partial: false };
-  const topology: Topology = { ...flags, store, hosts, networks, endpoints: [], events: [] };
+  const topology: Topology = { ...flags, store, hosts, networks, endpoints: [], services: [], events: [] };
   for (let index = 0; index < endpointCount; index++) {
     const name = `${SERVICES[index % SERVICES.length]}-${Math.floor(index / SERVICES.length) + 1}`;
     const choice = parseInt(idOf(name).slice(-2), 16) % (networks.length + 1);
     attach(topology, name, hosts[index % hostCount]!, networks[choice % networks.length]!);
   }
+  return topology;
+}
+
+/** Returns a standalone host whose last service is stopped. */
+export function generateServer(serviceCount: number): Topology {
+  const topology = { ...generateTopology(1, 0), clustered: false };
+  for (let index = 1; index < serviceCount; index++) {
+    const name = `${SERVICES[index % SERVICES.length]}-${index}`;
+    const { id, addresses } = attach(topology, name, topology.hosts[0]!, topology.networks[1]!);
+    const place = { lan_name: `${name}.local`, url: `http://${name}.local`, address: addresses[0]!.split("/")[0]! };
+    topology.services.push({ ...place, name, endpoint: id, state: "running", open: [{ to: "lan", ports: "80, 81" }] });
+  }
+  const place = { lan_name: "wiki.local", url: "http://wiki.local", address: null };
+  topology.services.push({ ...place, name: "wiki", endpoint: null, state: "stopped", open: [] });
   return topology;
 }
 

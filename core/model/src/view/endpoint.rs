@@ -1,6 +1,7 @@
 //! Views of endpoints, their DNS names and their sandboxes.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::check::Health;
 use crate::web::WebPort;
 use crate::{
-    Container, EndpointId, EndpointRoute, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner,
+    Container, EndpointId, EndpointRoute, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner, PortProtocol,
     PublishedPorts, Resolver, Runtime, SandboxId, SandboxStatus, Timestamp,
 };
 
@@ -94,6 +95,9 @@ pub struct EndpointView {
     /// Published ports: on the host for an overlay, and on the endpoint's own addresses for macvlan and ipvlan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
+    /// The container's ports that only its own project can reach, because they are published only on loopback.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private_ports: Vec<(PortProtocol, RangeInclusive<u16>)>,
     /// Egress interface, for traffic that leaves the overlay. Overlay networks only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress: Option<EgressView>,

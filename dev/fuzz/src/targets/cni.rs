@@ -74,6 +74,7 @@ fn endpoint() -> EndpointView {
         identity_unknown: false,
         exposed: None,
         web_port: None,
+        private_ports: Vec::new(),
         not_ready: false,
         container: model::Container::default(),
         network_id: NetworkId::from_entropy([2; 32]),

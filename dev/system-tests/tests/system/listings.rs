@@ -154,9 +154,9 @@ fn listings_support_tables_templates_and_filters() {
     assert!(endpoints.contains("02:42:c0:a8:01:02"), "{endpoints}");
     assert!(endpoints.contains(" ready"), "{endpoints}");
     let status = fixture.ok("status");
-    assert!(status.starts_with("Health:      OK\n\n✓ "), "{status}");
+    assert!(status.starts_with("Health:      OK\n\nSERVICE "), "{status}");
     assert!(status.contains("─ mcv  macvlan  192.168.1.0/24 "), "{status}");
-    assert!(status.contains("─ web  192.168.1.2"), "{status}");
+    assert!(status.contains("running  192.168.1.2  LAN: all\n"), "{status}");
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! `trunkline status`: the overall health, followed by a tree of hosts, interfaces, networks and containers.
 //!
 //! [`render`] is a pure function. It [builds](build) a tree from the topology, [folds](fold) it if it is large, and
-//! [draws](tree) it below the [`summary`].
+//! [draws](tree) it below the [`summary`]. A standalone host lists its [`services`] in between.
 
 mod build;
 mod features;
 mod fold;
 mod pool;
+mod services;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -82,8 +83,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     };
 
     let terminal = Terminal::stdout();
-    let width = terminal.width.unwrap_or(DEFAULT_WIDTH).clamp(MIN_WIDTH, MAX_WIDTH);
-    terminal.print(&render(&status, topology.as_ref(), &args.selection, args.verbose, width))?;
+    terminal.print(&render(&status, topology.as_ref(), &args.selection, args.verbose, terminal.width))?;
     Ok(0)
 }
 
@@ -108,20 +108,33 @@ fn unknown_name(what: &'static str, name: &str) -> Error {
     Error::Value { what, text: name.into(), expected }
 }
 
-/// Formats the status in lines of at most `width` columns. Only a single word can make a line longer.
+/// Formats the status for a terminal with `columns`, or for a pipe, where each service stays on one line.
 fn render(
     status: &Status,
     topology: Option<&Topology>,
     selection: &Selection,
     verbose: bool,
-    width: usize,
+    columns: Option<usize>,
 ) -> Vec<Line> {
+    let width = columns.unwrap_or(DEFAULT_WIDTH).clamp(MIN_WIDTH, MAX_WIDTH);
+    let table_width = columns.unwrap_or(usize::MAX).max(MIN_WIDTH);
     let mut roots = match topology {
         Some(topology) => build::build(topology, &status.members),
         None => build::unplaced(&status.degraded),
     };
     let problems = roots.iter().map(Node::count_problems).sum();
     let mut lines = summary::summary(status, topology, problems, verbose, width);
+
+    if let Some(topology) = topology.filter(|topology| !topology.services.is_empty()) {
+        if *selection == Selection::default() {
+            lines.extend(services::table(&topology.services, services::MAX_ROWS, table_width));
+            for root in &mut roots {
+                services::remove_listed(root, topology);
+            }
+        } else if selection.network.is_none() {
+            lines.extend(services::table(&topology.services, usize::MAX, table_width));
+        }
+    }
 
     if let Some(name) = &selection.host {
         roots.retain(|root| root.kind == Kind::Host && root.name == *name);

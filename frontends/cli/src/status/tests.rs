@@ -79,7 +79,7 @@ fn large(hosts: usize, containers: usize) -> Value {
 
 fn show(topology: &Value, selection: &Selection) -> String {
     let topology = serde_json::from_str(&topology.to_string()).unwrap();
-    let lines = render(&status(), Some(&topology), selection, false, 80);
+    let lines = render(&status(), Some(&topology), selection, false, Some(80));
     let text = Terminal { color: false, width: None }.render(&lines);
     assert!(text.lines().all(|line| style::width(line) <= 80), "{text}");
     text
@@ -217,4 +217,22 @@ fn hostile_names_and_interface_cycles_keep_the_layout() {
     assert!(!text.contains('\u{1b}'), "{text}");
     assert!(text.contains("camera"), "{text}");
     assert!(text.contains("10.9.0.2"), "{text}");
+}
+
+#[test]
+fn standalone_host_starts_with_its_services() {
+    let networks = vec![network(1, "lan", "192.168.1.0/24", 251, &[(1, "eth0")])];
+    let mut all = topology(vec![host(1)], networks, vec![endpoint("paperless-webserver-1", 1, 1, "192.168.1.102/24")]);
+    all["clustered"] = json!(false);
+    all["services"] = json!([
+        {"name": "paperless-webserver-1", "endpoint": id(0), "state": "running", "url": "http://paperless.local",
+            "address": "192.168.1.102",
+            "open": [{"to": "lan", "ports": "all but 5432"}, {"to": "internet", "ports": "80"}]},
+        {"name": "pihole", "state": "stopped", "address": "192.168.1.53", "open": []},
+    ]);
+
+    let text = show(&all, &Selection::default());
+    assert!(text.starts_with(include_str!("snapshots/services.txt")), "{text}");
+    assert!(!text.contains("─ paperless"), "{text}");
+    assert!(show(&all, &Selection { all: true, ..Selection::default() }).contains("-1  192.168.1.102"));
 }

@@ -118,6 +118,12 @@ impl Exposer {
         Ok(self.report(&choices, &listing, |_| true))
     }
 
+    /// Describes all containers if the background thread follows them.
+    pub(crate) fn followed(&self) -> Option<ExposeReport> {
+        let listing = self.progress.lock().listing.clone()?;
+        Some(self.report(&self.engine.exposed().choices().ok()?, &listing, |_| true))
+    }
+
     fn change(&self, mut request: ExposeRequest) -> Result<ExposeReport, ApiError> {
         let exposed = self.engine.exposed();
         let listing = self.read_runtimes();

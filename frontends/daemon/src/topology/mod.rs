@@ -14,6 +14,7 @@ mod findings;
 mod interfaces;
 mod replies;
 mod report;
+mod services;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +41,7 @@ const VIEWER_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Cache {
     report: report::Cache,
     stored: Memo<Arc<Inventory>>,
+    listeners: Memo<services::Listeners>,
     public: Memo<Document>,
     viewer: Memo<Document>,
     /// The inputs of the viewers' latest document, to skip rebuilding it if nothing has changed.
@@ -79,10 +81,12 @@ pub(crate) async fn for_public(State(app): State<App>, headers: HeaderMap) -> Re
 fn redacted(app: &App) -> Topology {
     let hosts = app.engine.cached_hosts().redact();
     let this = hosts.iter().find(|host| host.this);
-    let stored = this.map(|host| Inventory::new(&host.id, &app.engine.networks().redact())).unwrap_or_default();
+    let networks = app.engine.networks();
+    let services = services::list(app, &networks).redact();
+    let stored = this.map(|host| Inventory::new(&host.id, &networks.redact())).unwrap_or_default();
 
     let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
-    let report = Report { inventory: stored.clone(), findings, ..Report::default() };
+    let report = Report { inventory: stored.clone(), services, findings, ..Report::default() };
     let replies = hosts.iter().map(|host| (host, if host.this { Reply::Report(&report) } else { Reply::NotQueried }));
 
     Topology::assemble(&Sources {

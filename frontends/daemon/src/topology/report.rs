@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use topology::{Inventory, MAX_EVENTS, Report};
 
 use super::findings::Checks;
-use super::interfaces;
+use super::{interfaces, services};
 use crate::app::App;
 use crate::document;
 use crate::memo::Memo;
@@ -80,11 +80,13 @@ impl Query for ReportQuery {
 }
 
 fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
-    let inventory = Inventory::new(&this.id, &app.engine.local_view().networks());
+    let networks = app.engine.local_view().networks();
+    let inventory = Inventory::new(&this.id, &networks);
+    let services = services::list(app, &networks);
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));
     let events = recent.map(|event| Event::clone(event)).collect();
-    let report = Report { inventory, interfaces: interfaces::list(app, this.vtep), findings, events };
+    let report = Report { inventory, services, interfaces: interfaces::list(app, this.vtep), findings, events };
 
     // The host's ID keeps two hosts with identical reports from having the same digest.
     let encoded = serde_json::to_vec(&(&this.id, &report)).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Probes for `trunkline check`, which ask only whether something responds, and return as soon as it does.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use explain::Protocol;
@@ -47,6 +47,14 @@ pub enum DnsStatus {
 /// Fails if the namespace cannot be entered or read.
 pub fn interfaces(namespace: &Namespace) -> io::Result<Vec<Link>> {
     namespace.run(links::list)
+}
+
+/// Lists the addresses of a namespace's listening TCP sockets.
+///
+/// # Errors
+/// Fails if the namespace cannot be entered.
+pub fn tcp_listeners(namespace: &Namespace) -> io::Result<Vec<SocketAddr>> {
+    namespace.run(|| Ok(procfs::listeners(Protocol::Tcp)))
 }
 
 /// Returns whether a process runs in the network namespace with this inode.

@@ -1,0 +1,150 @@
+//! The services of a standalone host: the URL and state of each LAN container, and who can reach its ports.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+
+use model::view::{EndpointView, Finding, NetworkView};
+use model::{EndpointId, PortProtocol, Subject};
+use serde::{Deserialize, Serialize};
+
+use crate::{report, urls};
+
+/// A container on a LAN, whether or not it is running.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopologyService"))]
+pub struct Service {
+    /// Container name.
+    pub name: String,
+    /// ID of its endpoint. Null unless it is attached.
+    pub endpoint: Option<EndpointId>,
+    /// Whether it can be used.
+    pub state: ServiceState,
+    /// Its name on the LAN, such as `jellyfin.local`.
+    pub lan_name: Option<String>,
+    /// The URL of its web port, or else of a usual web port that it publishes or listens on.
+    pub url: Option<String>,
+    /// The address that it has, or that is kept for it.
+    pub address: Option<IpAddr>,
+    /// The ports that are open on its own addresses.
+    pub open: Vec<OpenPorts>,
+}
+
+/// Whether a service can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceState {
+    /// It is attached, and no problem is known.
+    Running,
+    /// It is waiting for its address, or its health check has not passed.
+    NotReady,
+    /// Its container is not running.
+    Stopped,
+    /// A finding names it.
+    Problem,
+}
+
+/// The ports that one group of clients can reach.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OpenPorts {
+    /// The clients.
+    pub to: Audience,
+    /// A human-readable list, such as `80, 53/udp`, `all` or `all but 5432`.
+    pub ports: String,
+}
+
+/// A group of clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Audience {
+    /// Every device on the LAN.
+    Lan,
+    /// The clients that a network policy allows. The policy can close more ports.
+    Policy,
+    /// The internet, over IPv6, if the router lets it in.
+    Internet,
+    /// The other containers of its Compose project.
+    Project,
+}
+
+impl Service {
+    /// Describes a container that has no endpoint.
+    pub fn detached(name: String, state: ServiceState) -> Self {
+        Self { name, endpoint: None, state, lan_name: None, url: None, address: None, open: Vec::new() }
+    }
+
+    /// Describes an endpoint of the LAN `network`. `listeners` are its container's listening TCP sockets.
+    pub fn attached(network: &NetworkView, view: &EndpointView, listeners: &[SocketAddr]) -> Self {
+        let endpoint = report::endpoint(view);
+        let reachable = listeners.iter().filter(|listener| is_reachable(view, listener));
+        let ports: BTreeSet<u16> = reachable.map(SocketAddr::port).collect();
+        let unmapped = ports.into_iter().find_map(|port| urls::of_listener(&endpoint, port));
+        Self {
+            name: view.name.clone(),
+            endpoint: Some(view.id.clone()),
+            state: if view.not_ready { ServiceState::NotReady } else { ServiceState::Running },
+            lan_name: view.mdns_names.first().cloned(),
+            url: urls::mapped(&endpoint).into_iter().next().or(unmapped),
+            address: view.ips().next(),
+            open: open_ports(network, view),
+        }
+    }
+}
+
+/// Sorts `services`, and marks those that one of the `findings` names.
+pub(crate) fn with_findings(services: &[Service], findings: &[Finding]) -> Vec<Service> {
+    let mut services = services.to_vec();
+    for service in &mut services {
+        if findings.iter().any(|finding| finding.object == Subject::Endpoint && finding.name == service.name) {
+            service.state = ServiceState::Problem;
+        }
+    }
+    services.sort_by(|a, b| a.name.cmp(&b.name));
+    services
+}
+
+fn is_reachable(view: &EndpointView, listener: &SocketAddr) -> bool {
+    let is_on_lan = listener.ip().is_unspecified() || view.ips().any(|own| own == listener.ip());
+    let mut private = view.private_ports.iter().filter(|(protocol, _)| *protocol == PortProtocol::Tcp);
+    is_on_lan && view.exposed.is_none() && !private.any(|(_, ports)| ports.contains(&listener.port()))
+}
+
+/// Summarizes the rules of `plan::ports`.
+fn open_ports(network: &NetworkView, view: &EndpointView) -> Vec<OpenPorts> {
+    let has_policy = view.policy.as_ref().is_some_and(|policy| policy.ingress);
+    let lan = if has_policy { Audience::Policy } else { Audience::Lan };
+    let mut published: Vec<_> = view.published.iter().map(|ports| (ports.protocol, ports.host_ports())).collect();
+    if view.exposed.is_some() {
+        published.extend(view.published.iter().map(|ports| (ports.protocol, ports.endpoint_ports())));
+        return vec![OpenPorts { to: lan, ports: list(&published) }];
+    }
+
+    let private = list(&view.private_ports);
+    let others = if private.is_empty() { "all".to_owned() } else { format!("all but {private}") };
+    let mut open = vec![OpenPorts { to: lan, ports: others.clone() }];
+    if !has_policy && view.ips().any(is_public_ipv6) {
+        let ports = if network.settings.accept_ra { list(&published) } else { others };
+        open.push(OpenPorts { to: Audience::Internet, ports });
+    }
+    open.push(OpenPorts { to: Audience::Project, ports: private });
+    open.retain(|entry| !entry.ports.is_empty());
+    open
+}
+
+/// Returns whether `address` is in 2000::/3, from which all global unicast addresses are allocated.
+fn is_public_ipv6(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.segments()[0] & 0xe000 == 0x2000)
+}
+
+fn list(ranges: &[(PortProtocol, RangeInclusive<u16>)]) -> String {
+    let sorted: BTreeSet<_> = ranges.iter().map(|(protocol, ports)| (*protocol, ports.start(), ports.end())).collect();
+    let mut entries = Vec::new();
+    for (protocol, first, last) in sorted {
+        let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
+        entries.push(if protocol == PortProtocol::Tcp { numbers } else { format!("{numbers}/{protocol}") });
+    }
+    entries.join(", ")
+}

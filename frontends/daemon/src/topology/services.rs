@@ -1,0 +1,92 @@
+//! Lists the services of a standalone host, without contacting its runtimes.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use expose::view::ExposeState;
+use kernel::Namespace;
+use model::view::{KeptFor, NetworkView};
+use model::{DriverKind, EndpointId};
+use topology::{Service, ServiceState};
+
+use super::report;
+use crate::app::App;
+
+/// The listening TCP sockets of each endpoint's container.
+pub(super) type Listeners = BTreeMap<EndpointId, Vec<SocketAddr>>;
+
+const LISTENERS_LIFETIME: Duration = Duration::from_secs(5);
+/// The most containers whose sockets are read. For each, the kernel walks its whole connection table.
+const MAX_INSPECTED: usize = 64;
+
+/// Returns the services on `networks`, or none in a cluster.
+pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
+    if app.is_clustered() {
+        return Vec::new();
+    }
+    let lans: Vec<&NetworkView> =
+        networks.iter().filter(|it| it.driver != DriverKind::Overlay && !it.internal).collect();
+    let version = report::event_count(&app.engine);
+    let listeners = app.topology.listeners.get(version, || (read_listeners(&lans), LISTENERS_LIFETIME));
+
+    let mut services = Vec::new();
+    let mut detached = detached(app, &lans);
+    for network in lans {
+        for endpoint in &network.endpoints {
+            let own = listeners.get(&endpoint.id).map(Vec::as_slice).unwrap_or_default();
+            services.push(Service::attached(network, endpoint, own));
+            detached.remove(&endpoint.name);
+        }
+    }
+    services.extend(detached.into_values());
+    services
+}
+
+/// Reads the sockets of the containers that have a name but no web port, such as a Pi-hole without `ports`.
+fn read_listeners(lans: &[&NetworkView]) -> Listeners {
+    let named = lans.iter().flat_map(|network| &network.endpoints).filter(|it| !it.mdns_names.is_empty());
+    let mut listeners = Listeners::new();
+    for endpoint in named.filter(|it| it.web_port.is_none() && it.exposed.is_none()).take(MAX_INSPECTED) {
+        if let Ok(namespace) = Namespace::open(&endpoint.path, Some(endpoint.namespace.inode))
+            && let Ok(sockets) = probe::path::liveness::tcp_listeners(&namespace)
+        {
+            listeners.insert(endpoint.id.clone(), sockets);
+        }
+    }
+    listeners
+}
+
+/// Returns the containers for which an address is kept, and those that are waiting to be exposed, by name.
+fn detached(app: &App, lans: &[&NetworkView]) -> BTreeMap<String, Service> {
+    let mut services = BTreeMap::new();
+    for kept in lans.iter().flat_map(|network| &network.kept_addresses) {
+        if let (KeptFor::Stopped, Some(name)) = (kept.reason, &kept.name) {
+            let service = Service::detached(name.clone(), ServiceState::Stopped);
+            services.insert(name.clone(), Service { address: Some(kept.address), ..service });
+        }
+    }
+
+    let followed = app.exposer.as_ref().and_then(|exposer| exposer.followed());
+    let Some(report) = followed.filter(|report| report.warnings.is_empty()) else { return services };
+
+    // The address of an exposed container is kept after its removal too, so the runtime's list decides.
+    let mut addresses = BTreeMap::new();
+    for name in app.engine.exposed().stopped().into_values() {
+        if let Some(Service { address: Some(address), .. }) = services.remove(&name) {
+            addresses.insert(name, address);
+        }
+    }
+    for chosen in report.services {
+        let state = match chosen.state {
+            ExposeState::Stopped => ServiceState::Stopped,
+            ExposeState::Pending => ServiceState::NotReady,
+            ExposeState::Failed => ServiceState::Problem,
+            _ => continue,
+        };
+        let address = addresses.get(&chosen.container).copied();
+        let service = Service::detached(chosen.container.clone(), state);
+        services.insert(chosen.container, Service { lan_name: chosen.name, url: chosen.url, address, ..service });
+    }
+    services
+}

@@ -1,0 +1,114 @@
+/** The first view of a standalone host: each service with its URL, its state and who can reach its ports. */
+
+import { Search, SearchX } from "lucide-react";
+import { useMemo, useState } from "react";
+import type { Service } from "../api/topology";
+import { parseAddress } from "../model/addresses";
+import type { Cluster, Health, Item } from "../model/cluster";
+import { Empty } from "../ui/Controls";
+import { HealthBadge } from "../ui/Health";
+import { ItemLink } from "../ui/Item";
+import { Url } from "../ui/Url";
+import { type Column, Table } from "./Table";
+
+type Row = Service & { item: Item | undefined };
+
+const STATES: Record<Service["state"], { health: Health; label: string }> = {
+  running: { health: "ok", label: "Running" },
+  stopped: { health: "unknown", label: "Stopped" },
+  not_ready: { health: "warning", label: "Not ready" },
+  problem: { health: "down", label: "Problem" },
+};
+
+const AUDIENCES = {
+  lan: { label: "LAN", title: "Every device on the LAN" },
+  policy: { label: "By policy", title: "Only the clients and ports that a network policy allows" },
+  internet: { label: "Internet", title: "Over IPv6, if your router allows it" },
+  project: { label: "Project", title: "The other containers of its Compose project" },
+};
+
+function OpenPorts({ open }: Row) {
+  return open.map(({ to, ports }) => (
+    <span key={to} className="open-ports" title={AUDIENCES[to].title}>
+      <span className={`audience audience-${to}`}>{AUDIENCES[to].label}</span> {ports}
+    </span>
+  ));
+}
+
+const COLUMNS: Column<Row>[] = [
+  {
+    title: "Service",
+    cell: ({ item, name }) => (item ? <ItemLink item={item} /> : name),
+    order: ({ name }) => name,
+    className: "name",
+  },
+  {
+    title: "URL",
+    cell: ({ item, url, lan_name }) => (item && url ? <Url url={url} /> : (url ?? lan_name)),
+    order: ({ url, lan_name }) => lan_name ?? url ?? "",
+    className: "service-url",
+  },
+  {
+    title: "State",
+    cell: ({ state }) => <HealthBadge {...STATES[state]} />,
+    order: ({ state }) => Object.keys(STATES).indexOf(state),
+    className: "status",
+  },
+  {
+    title: "Address",
+    cell: ({ address }) => <code>{address}</code>,
+    order: ({ address }) => parseAddress(address ?? "")?.value ?? 0n,
+    className: "address",
+  },
+  {
+    title: "Open ports",
+    cell: (row) => <OpenPorts {...row} />,
+    order: ({ open }) => open[0]?.ports ?? "",
+    className: "service-ports",
+  },
+];
+
+function matches({ name, url, lan_name, address, state, open }: Service, filter: string): boolean {
+  const ports = open.flatMap(({ to, ports }) => [to, ports]);
+  const text = [name, url, lan_name, address, STATES[state].label, ...ports].join(" ").toLowerCase();
+  const words = filter.toLowerCase().split(/\s+/);
+  return words.every((word) => text.includes(word));
+}
+
+function Totals({ services }: { services: Service[] }) {
+  return (
+    <div className="service-totals">
+      <h2>Services</h2>
+      {Object.entries(STATES).map(([state, { health, label }]) => {
+        const total = services.filter((service) => service.state === state).length;
+        const text = state === "problem" ? "with a problem" : label.toLowerCase();
+        return total > 0 && <HealthBadge key={state} health={health} label={`${total} ${text}`} />;
+      })}
+    </div>
+  );
+}
+
+export function ServicesView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
+  const { services } = cluster.topology;
+  const [filter, setFilter] = useState("");
+  const rows = useMemo(() => {
+    const found = services.filter((service) => matches(service, filter));
+    return found.map((service) => ({ ...service, item: cluster.byId.get(service.endpoint ?? "") }));
+  }, [cluster, filter]);
+  return (
+    <div className="page services">
+      <div className="page-toolbar">
+        <Totals services={services} />
+        <label className="field filter">
+          <Search />
+          <input aria-label="Filter" placeholder="Filter" value={filter} onChange={(e) => setFilter(e.target.value)} />
+        </label>
+      </div>
+      {rows.length > 0 ? (
+        <Table label="Services" rows={rows} columns={COLUMNS} itemOf={({ item }) => item} selected={selected} />
+      ) : (
+        <Empty icon={SearchX} title="No services match the filter" />
+      )}
+    </div>
+  );
+}
