@@ -25,7 +25,7 @@ pub struct Choices {
     pub all: bool,
     /// The keys that were chosen, each with its flags.
     pub chosen: BTreeMap<String, UrlSettings>,
-    /// The exceptions to `all` and to the chosen projects.
+    /// The exceptions to `all` and to the chosen projects. A container without a project is also listed by its ID.
     pub excluded: BTreeSet<String>,
     /// The name that each service got when it was first exposed. Bookmarks depend on it.
     pub names: BTreeMap<String, String>,
@@ -70,7 +70,7 @@ impl Choices {
         if self.chosen.contains_key(&container.key()) {
             return Selection::Named;
         }
-        for key in [container.key(), owner.key()].into_iter().chain(container.project_key()) {
+        for key in [container.id.clone(), container.key(), owner.key()].into_iter().chain(container.project_key()) {
             if self.excluded.contains(&key) {
                 return Selection::Excluded;
             }
@@ -84,7 +84,18 @@ impl Choices {
     /// Returns the corrections for `container`. Flags override labels.
     pub(crate) fn settings_of(&self, container: &Container) -> Result<UrlSettings, model::Error> {
         let flags = self.chosen.get(&container.key()).cloned().unwrap_or_default();
-        Ok(flags.or(UrlSettings::of_labels(&container.labels)?))
+        match UrlSettings::of_labels(&container.labels) {
+            Ok(labels) => Ok(flags.or(labels)),
+            // Correcting a label would take a restart.
+            Err(_) if flags != UrlSettings::default() => Ok(flags),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether `name` belongs to a Compose service other than that of `container`, even if its project is down.
+    pub(crate) fn reserves(&self, name: &str, container: &Container) -> bool {
+        let chosen = self.chosen.iter().filter_map(|(key, flags)| Some((key, flags.name.as_ref()?)));
+        self.names.iter().chain(chosen).any(|(key, held)| held == name && key.contains('/') && *key != container.key())
     }
 
     /// Records the guessed names of the `services` that are exposed and running.
@@ -130,6 +141,8 @@ impl Choices {
             concerned.extend(members(&key, &before).iter().map(|service| service.container.id.clone()));
             if request.undo {
                 next.remove(&key);
+                // Renaming such a container changes its key.
+                next.excluded.extend(containers.iter().filter(|it| it.name == key).map(|it| it.id.clone()));
             } else {
                 next.add(&key, &flags, containers, lan)?;
             }
@@ -159,7 +172,11 @@ impl Choices {
             }
         }
         let is_meant = |key: &&String| **key == project || *key == target || key.ends_with(&format!("/{target}"));
-        let recorded = self.chosen.keys().filter(|key| may_be_gone && is_meant(key)).cloned().collect();
+        let known: Vec<&String> = self.chosen.keys().chain(self.names.keys()).filter(|_| may_be_gone).collect();
+        let mut recorded: BTreeSet<String> = known.iter().copied().filter(is_meant).cloned().collect();
+        if recorded.is_empty() && known.iter().any(|key| key.starts_with(&project)) {
+            recorded.insert(project.clone());
+        }
 
         let keys = [exact, by_service, by_project, by_url, recorded].into_iter().find(|keys| !keys.is_empty());
         match &Vec::from_iter(keys.unwrap_or_default())[..] {

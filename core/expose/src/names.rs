@@ -27,6 +27,11 @@ pub(crate) fn assign(services: &mut [Service], choices: &Choices, lan: &Lan) {
 
     let mut book = Book::default();
     for service in &eligible {
+        if let Some(name) = choices.chosen.get(&service.container.key()).and_then(|flags| flags.name.as_ref()) {
+            book.claim(&service.container, name);
+        }
+    }
+    for service in &eligible {
         if let Some(name) = choices.settings_of(&service.container).unwrap_or_default().name {
             book.claim(&service.container, &name);
         }
@@ -43,7 +48,11 @@ pub(crate) fn assign(services: &mut [Service], choices: &Choices, lan: &Lan) {
             // Every exposed container also answers to its own name.
             let is_others =
                 eligible.iter().any(|it| it.container.name == name && it.container.key() != container.key());
-            if !is_others && !lan.names.contains(&name) && book.claim(container, &name) {
+            if !is_others
+                && !choices.reserves(&name, container)
+                && !lan.names.contains(&name)
+                && book.claim(container, &name)
+            {
                 break;
             }
         }

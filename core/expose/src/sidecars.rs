@@ -47,7 +47,7 @@ impl<'a> Group<'a> {
             for (host, endpoint) in ports.host_ports().zip(ports.endpoint_ports()) {
                 let port = (ports.protocol, endpoint);
                 let chosen = named.iter().find(|(other, _)| *other == port).map(|(_, server)| *server);
-                if chosen.unwrap_or_else(|| self.likely_server(port)).id == member.id {
+                if chosen.unwrap_or_else(|| self.likely_server(port, choices)).id == member.id {
                     own.push(PublishedPorts { host, endpoint, count: 1, ..*ports });
                 }
             }
@@ -60,14 +60,26 @@ impl<'a> Group<'a> {
         self.owner.net_admin || self.sidecars.iter().any(|sidecar| sidecar.net_admin)
     }
 
-    fn likely_server(&self, port: (PortProtocol, u16)) -> &'a Container {
-        if let Some(sidecar) = self.sidecars.iter().find(|sidecar| sidecar.declared.contains(&port)) {
+    fn likely_server(&self, port: (PortProtocol, u16), choices: &Choices) -> &'a Container {
+        let mut servers = self.sidecars.clone();
+        servers.retain(|sidecar| !self.is_helper(sidecar, choices));
+        if let Some(sidecar) = servers.iter().find(|sidecar| sidecar.declared.contains(&port)) {
             return sidecar;
         }
-        match self.sidecars[..] {
-            [only] if is_gateway(self.owner) && !is_gateway(only) => only,
+
+        let is_application =
+            |it: &Container| !is_gateway(it) && it.service().is_some() == self.owner.service().is_some();
+        match servers[..] {
+            [only] if is_gateway(self.owner) && is_application(only) => only,
             _ => self.owner,
         }
+    }
+
+    /// Returns whether `sidecar` is a finished job, or another process of the owner's own application.
+    fn is_helper(&self, sidecar: &Container, choices: &Choices) -> bool {
+        let is_service = sidecar.service().is_some() || choices.names.contains_key(&sidecar.key());
+        let is_finished = sidecar.pid.is_none() && !is_service;
+        is_finished || (sidecar.image == self.owner.image && !is_gateway(self.owner) && !self.owner.net_admin)
     }
 }
 

@@ -36,6 +36,7 @@ fn container(line: &str) -> Container {
             Some(("behind", owner)) => container.namespace = Namespace::SharedWith(owner.into()),
             Some(("declares", port)) => container.declared = [(PortProtocol::Tcp, port.parse().unwrap())].into(),
             Some((key, value)) => container.labels.extend([(key.into(), value.into())]),
+            None if word == "stopped" => container.pid = None,
             None => container.published.push(word.parse().unwrap()),
         }
     }
@@ -168,6 +169,41 @@ fn name_stays_with_its_service_through_down_and_up() {
     assert_eq!(server.urls(), ["http://new-wiki.local 80"]);
     server.containers.insert(0, old);
     assert_eq!(server.urls(), ["http://wiki.local 80", "http://new-wiki.local 80"]);
+}
+
+#[test]
+fn name_is_kept_while_its_project_is_down() {
+    let mut server = Server::with(&["old/wiki 1:80"]);
+    server.run("--all").unwrap();
+    server.urls();
+    server.containers = vec![container("new/wiki 2:80")];
+    assert_eq!(server.urls(), ["http://new-wiki.local 80"]);
+
+    server.run("new --name=wiki").unwrap();
+    server.run("--undo old").unwrap();
+    server.containers.push(container("a 3:80 trunkline.name=wiki"));
+    assert_eq!(server.urls(), ["http://wiki.local 80", "http://a.local 80"]);
+}
+
+#[test]
+fn helper_does_not_take_the_url_of_its_application() {
+    assert_urls(
+        "cloud/app 1:80 -> http://cloud.local 80
+         cloud/cron behind=cloud-app-1 declares=80
+         tools/wireguard-ui 2:5000 -> http://wireguard-ui.local 5000
+         shell behind=tools-wireguard-ui-1
+         vpn 3:80 -> http://vpn.local 80
+         job behind=vpn declares=80 stopped",
+    );
+}
+
+#[test]
+fn excluded_container_stays_excluded_under_a_new_name() {
+    let mut server = Server::with(&["admin 1:80"]);
+    server.run("--all").unwrap();
+    server.run("--undo admin").unwrap();
+    server.containers[0].name = "console".into();
+    assert_eq!(server.urls(), [""]);
 }
 
 #[test]

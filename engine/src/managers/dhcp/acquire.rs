@@ -261,7 +261,7 @@ fn lease_client(
 ) -> Result<LeaseClient, Error> {
     let mac = mac_on_lan(network.name.as_str(), network.settings.driver, id, parent)?;
     let fallback = identity::is_named(request, attachment).then_some(name);
-    let hostname = hostname::at_start(cx, network, &request.container, id, fallback);
+    let hostname = hostname::at_start(cx, network, request, id, fallback);
     Ok(LeaseClient { mac, id, hostname, vendor_class: client::vendor_class(network, &request.options) })
 }
 

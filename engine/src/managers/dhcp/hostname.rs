@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use model::{Container, Endpoint, MacAddr, Name, Network, mdns};
 
 use crate::context::Context;
+use crate::endpoints::request::EndpointRequest;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, kept};
 use crate::registry::Registry;
@@ -46,7 +47,7 @@ impl DhcpManager {
         // A query to a server that may be gone would delay the search for another.
         let is_in_doubt = held.problem.is_some() || held.doubted_since.is_some() || held.is_unconfirmed();
         let is_new = lease.client.hostname.as_ref() != Some(name);
-        if !network.settings.mdns || is_own(&endpoint.container, name) || (is_in_doubt && !is_new) {
+        if !network.settings.mdns || is_own(endpoint, name) || (is_in_doubt && !is_new) {
             return false;
         }
 
@@ -75,13 +76,15 @@ impl DhcpManager {
     /// Returns the container's hostname or name, if it holds one of them in `.local`.
     pub(super) fn own_local_name(&self, endpoint: &Endpoint) -> Option<String> {
         let endpoints = self.endpoints.lock();
-        endpoints.get(&endpoint.id)?.names.held.iter().find(|name| is_own(&endpoint.container, name)).cloned()
+        endpoints.get(&endpoint.id)?.names.held.iter().find(|name| is_own(endpoint, name)).cloned()
     }
 }
 
 /// Returns whether `name` is the container's hostname or name, which its user expects the server to have.
-fn is_own(container: &Container, name: &str) -> bool {
-    chosen_hostname(container).into_iter().chain(container_name(container)).any(|own| own.eq_ignore_ascii_case(name))
+/// An exposed container was named for a private bridge.
+fn is_own(endpoint: &Endpoint, name: &str) -> bool {
+    let mut own = chosen_hostname(&endpoint.container).into_iter().chain(container_name(&endpoint.container));
+    endpoint.exposed.is_none() && own.any(|own| own.eq_ignore_ascii_case(name))
 }
 
 fn neighbors<'a>(registry: &'a Registry, network: &Network) -> Vec<&'a Endpoint> {
@@ -92,16 +95,19 @@ fn neighbors<'a>(registry: &'a Registry, network: &Network) -> Vec<&'a Endpoint>
 pub(super) fn at_start(
     cx: &Context,
     network: &Network,
-    container: &Container,
+    request: &EndpointRequest,
     client: MacAddr,
     fallback: Option<&str>,
 ) -> Option<String> {
+    let container = &request.container;
     let mut names = Vec::from_iter(chosen_hostname(container));
     let registry = cx.registry.lock();
     if network.settings.mdns {
         names.extend(previous_name(&registry, network, container, client));
     }
-    names.extend(container_name(container).or(fallback.map(str::to_owned)));
+    if request.exposed.is_none() {
+        names.extend(container_name(container).or(fallback.map(str::to_owned)));
+    }
 
     if network.settings.mdns {
         let others = neighbors(&registry, network);
@@ -177,8 +183,13 @@ mod tests {
         ] {
             let container =
                 Container { hostname: Container::field(hostname), name: Container::field(name), ..Default::default() };
-            let chosen = at_start(&fixture.cx, &network, &container, MacAddr([2; 6]), None);
+            let mut request = EndpointRequest { container, ..EndpointRequest::default() };
+            let chosen = at_start(&fixture.cx, &network, &request, MacAddr([2; 6]), None);
             assert_eq!(chosen.as_deref(), expected, "{hostname}");
+
+            request.exposed = Some(model::Runtime::Docker);
+            request.container.hostname = None;
+            assert_eq!(at_start(&fixture.cx, &network, &request, MacAddr([2; 6]), None), None);
         }
     }
 }

@@ -39,6 +39,10 @@ impl DnsManager {
                 break;
             }
         }
+        // Only another name makes a router forget one, and all that an exposed container has may be in use.
+        if endpoint.exposed.is_some() {
+            names.extend(names.first().map(|name| format!("{name:.53}-container")));
+        }
 
         let mut contested = names.clone();
         contested.retain(|name| Some(name) != hostname.as_ref() && self.is_used_on_bridge(endpoint, name));

@@ -17,8 +17,8 @@ use crate::session::Session;
 use crate::{prompt, setup};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long to wait while no further service becomes ready. The daemon then continues by itself.
-const PATIENCE: Duration = Duration::from_secs(45);
+/// How long to wait while no further service becomes ready. That outlasts a DHCP attempt, whose error says why.
+const PATIENCE: Duration = Duration::from_secs(75);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -182,7 +182,7 @@ impl Inventory {
                 Err(error) if error.kind() == ErrorKind::NotFound && self.client.socket.exists() => {
                     self.containers.remove(&id)
                 }
-                // A container that starts slowly must not hold up the others, but a hung runtime would time out for all.
+                // A container that starts slowly must not hold up the others, but a hung runtime times out for all.
                 Err(error) => {
                     result = Err(error);
                     if self.client.containers(false).is_err() {
@@ -214,10 +214,14 @@ impl Inventory {
             None => Namespace::Own,
         };
 
+        // A pod's network belongs to the container `ID-infra`, whose hostname is the pod's name.
+        let name = details.name.trim_start_matches('/');
+        let is_pod = self.runtime == Runtime::Podman && name.strip_suffix("-infra").is_some_and(is_short_id);
+
         Ok(Container {
             runtime: self.runtime,
             id: id.to_owned(),
-            name: details.name.trim_start_matches('/').to_owned(),
+            name: if is_pod { details.config.hostname.clone() } else { name.to_owned() },
             image: details.config.image.clone(),
             labels,
             pid: details.is_running().then_some(details.state.pid),
@@ -229,6 +233,10 @@ impl Inventory {
             declared: details.config.exposed_ports.keys().filter_map(|port| describe::parse_port(port)).collect(),
         })
     }
+}
+
+fn is_short_id(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns whether the process `pid` exists. A zombie has no namespaces.

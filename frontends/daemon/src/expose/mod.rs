@@ -193,7 +193,9 @@ fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, problem).with_code(ErrorCode::RuntimeUnavailable)
         }
         (expose::Error::NotFound(_), None) => {
-            ApiError::new(StatusCode::NOT_FOUND, error.to_string()).with_code(ErrorCode::EndpointNotFound)
+            let has_podman = listing.known.contains(&Runtime::Podman);
+            let podman = if has_podman { "" } else { "; those of Podman need `systemctl enable --now podman.socket`" };
+            ApiError::new(StatusCode::NOT_FOUND, format!("{error}{podman}")).with_code(ErrorCode::EndpointNotFound)
         }
         (expose::Error::Invalid(_), _) => ApiError::invalid(error.to_string()).with_code(ErrorCode::InvalidArgument),
     }

@@ -44,6 +44,12 @@ pub(super) fn install(server: &Server<'_>) -> Result<(), String> {
 
 /// Checks that the new and the old URLs open, that the addresses stay, and that the kill switch holds.
 pub(super) fn check(server: &mut Server<'_>) -> Result<(), String> {
+    // At boot, an older Docker can try to start a sidecar before its owner, and does not try again.
+    let error = server.node.run("docker inspect -f '{{.State.Error}}' films-torrent-1")?;
+    if server.is_docker_old && error.contains("cannot join network of a non running container") {
+        server.node.run("docker start films-torrent-1")?;
+    }
+
     let mut laptop = Requests::new("laptop");
     let mut host = Requests::new("h0");
     for (name, container, port) in SERVICES {
