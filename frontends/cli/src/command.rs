@@ -136,7 +136,7 @@ enum Command {
     Stats(stats::Args),
     /// Stream events from the daemon
     Events(events::Args),
-    /// Show the health of hosts, networks and containers as a tree
+    /// Show the health of services, networks and hosts
     ///
     /// In a large tree, healthy entries are folded, but problems are always shown. A host that does not respond is
     /// marked as partial. Set `NO_COLOR` to turn off colors.

@@ -2,6 +2,7 @@
 //!
 //! `docs::expose` runs it under Compose and Podman, and `lifecycle::home` through updates and reboots.
 
+mod status;
 mod vpn;
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};

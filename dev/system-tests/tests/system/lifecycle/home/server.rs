@@ -22,7 +22,7 @@ pub(super) struct Server<'h> {
     pub(super) node: Node<'h>,
     pub(super) plan: &'h Plan,
     /// Whether Docker is older than version 29, for which the network's page lists changes.
-    is_docker_old: bool,
+    pub(super) is_docker_old: bool,
     /// Whether the router has moved a container, and the user has yet to restart it.
     pub(super) awaits_restart: bool,
     /// The projects that are up.

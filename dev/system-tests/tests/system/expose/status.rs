@@ -1,0 +1,40 @@
+//! Tests the list of services in `trunkline status`.
+
+use std::net::TcpListener;
+
+use testkit::until_eq;
+
+use super::{PORTS, Server};
+use crate::fixtures::dual_stack::DualStackLan;
+
+#[test]
+fn status_lists_services_until_they_are_removed() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    let expect = |name: &str, expected: &str| {
+        until_eq(name, &expected.to_owned(), || {
+            let status = server.node.ok("status");
+            let row = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+            Vec::from_iter(row.split_whitespace().filter(|word| !word.starts_with("192.168."))).join(" ")
+        });
+    };
+
+    server.run("web", PORTS);
+    server.node.ok("expose web");
+    expect("web", "http://web.local running LAN: 80, 8096, 18096, 7000/udp, 17000/udp");
+
+    server.node.docker("network create -d trunkline-macvlan --ipam-driver trunkline -o network=lan lan");
+    let dns = server.run("dns", "--network lan -p 127.0.0.1:3000:3000");
+    let listeners = ["127.0.0.1:80", "0.0.0.0:3000", "0.0.0.0:8080"]
+        .map(|address| dns.netns.enter(|| TcpListener::bind(address)).unwrap().unwrap());
+    expect("dns", "http://dns.local:8080 running LAN: all but 3000; project: 3000");
+    drop((listeners, dns));
+
+    server.node.docker("stop -t 0 web dns");
+    expect("web", "http://web.local stopped");
+    expect("dns", "- stopped");
+
+    server.node.docker("rm web dns");
+    expect("web", "");
+    expect("dns", "");
+}
