@@ -11,7 +11,8 @@ use crate::inventory::{Inventory, Site};
 use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::round::Interface;
-use crate::{Place, Protocol};
+use crate::url::Url;
+use crate::{Step, Place, Protocol};
 
 /// The source ports of probes: Linux's ephemeral range, within which egress NAT preserves a port.
 const MARKS: Range<u16> = 32_768..61_000;
@@ -19,6 +20,12 @@ const MARKS: Range<u16> = 32_768..61_000;
 pub(crate) struct Case<'a> {
     pub(crate) inventory: &'a Inventory,
     pub(crate) observer: &'a dyn Observer,
+    /// The destination, if the request has it as a URL.
+    pub(crate) url: Option<Url>,
+    /// Whether the source is any device on the LAN.
+    pub(crate) is_from_lan: bool,
+    /// The URL on the same host to which the server redirects, and the step that says so.
+    pub(crate) redirect: RefCell<Option<(Url, Step)>>,
     /// The hosts that failed to answer, with the reason. They are not asked again.
     uninspected: RefCell<BTreeMap<HostId, String>>,
     /// The latest runtime that failed to answer, as a clause. Its host's other answers remain valid.
@@ -32,6 +39,7 @@ impl<'a> Case<'a> {
         Self {
             inventory,
             observer,
+ url: None, is_from_lan: false, redirect: RefCell::default(),
             uninspected: RefCell::default(),
             silent_runtime: RefCell::default(),
             remembered: RefCell::default(),
@@ -50,6 +58,10 @@ impl<'a> Case<'a> {
                 None
             }
         }
+    }
+
+    pub(crate) fn this_host(&self) -> Site {
+        Site::host(&self.inventory.this)
     }
 
     pub(crate) fn give_up(&self, host: &HostId, reason: String) {

@@ -15,6 +15,22 @@ pub enum Cause {
     DnsUpstreamFailed,
     /// The name resolves to an address that the container with that name does not have.
     DnsWrongAddress,
+    /// A container exists, but the `.local` name is not announced for it.
+    NameNotAnnounced,
+    /// The `.local` name leads to another container or device than one that asks for it.
+    NameConflict,
+    /// The container is running, but has no address on the LAN.
+    NotExposed,
+    /// The address is not in the LAN's subnet, and no router leads to it.
+    OutsideLan,
+    /// Trunkline closes the port, because it is not published for this client.
+    PortClosed,
+    /// The server does not speak the URL's protocol, such as HTTPS.
+    WrongProtocol,
+    /// The server responds with an HTTP error.
+    HttpError,
+    /// The server redirects the browser to another scheme, name or port.
+    HttpRedirect,
     /// The interface lacks the address that was assigned to it.
     AddressMissing,
     /// Another device answers for the address.
@@ -104,7 +120,7 @@ pub enum Cause {
     ProxyConfigured,
     /// The reply leaves through another interface than the one on which the request arrived.
     AsymmetricRoute,
-    /// Inconclusive: nothing rejected the UDP datagram, but nothing replied.
+    /// Inconclusive: nothing rejected the UDP datagram or the HTTP request, but nothing replied.
     NoReply,
     /// Inconclusive: small pings pass, but the destination ignores the large ones that test the path MTU.
     MtuUnverified,

@@ -7,9 +7,10 @@ use model::view::EndpointView;
 use crate::case::Case;
 use crate::dns::{self, Resolution};
 use crate::inventory::{Side, Site};
+use crate::lan::names::{self, Announcement};
 use crate::observation::{Route, Space};
 use crate::path::Path;
-use crate::{Cause, Error, Family, Protocol, Status, Step, StepKind, containers};
+use crate::{Cause, Error, Family, Protocol, Status, Step, StepKind, containers, lan};
 
 /// One address of the destination.
 pub(crate) struct Candidate<'a> {
@@ -17,6 +18,8 @@ pub(crate) struct Candidate<'a> {
     pub(crate) address: IpAddr,
     /// How the address was found. If a step has failed, the address is not the intended one.
     pub(crate) steps: Vec<Step>,
+    /// The failed lookup, if the address comes from the records instead.
+    pub(crate) unresolved: Option<Step>,
 }
 
 pub(crate) enum Destination<'a> {
@@ -41,14 +44,23 @@ pub(crate) struct Search<'a, 'b> {
 impl<'a> Search<'a, '_> {
     pub(crate) fn run(&self) -> Result<Destination<'a>, Error> {
         let Self { case, source, name, .. } = *self;
-        if let Ok(address) = name.parse::<IpAddr>() {
+        let literal = if case.is_from_lan && name == "localhost" { "127.0.0.1" } else { name };
+if let Ok(address) = literal.parse::<IpAddr>() {
             if self.only_dns {
                 return Err(Error::Invalid(format!("cannot resolve {address}: it is an address, not a name")));
             }
             let address = address.to_canonical();
             validate(address, self.family)?;
             let side = find_owner(case, address, source);
-            return Ok(Destination::Addresses(vec![Candidate { side, address, steps: Vec::new() }]));
+            return Ok(Destination::Addresses(vec![Candidate { side, address, steps: Vec::new(), unresolved: None }]));
+        }
+
+        let is_network = case.inventory.networks.iter().any(|network| network.name == "local");
+        if let Some(label) = names::label(name).filter(|_| !is_network || case.url.is_some()) {
+            return self.by_multicast(&label);
+        }
+        if self.is_browser() {
+            return self.by_dns(&[]);
         }
 
         let named = match case.inventory.all_named(name, source) {
@@ -59,12 +71,47 @@ impl<'a> Search<'a, '_> {
         if !self.only_dns && !named.is_empty() {
             return self.by_records(&named);
         }
-        if source.site.is_some() {
-            return self.by_dns(&named);
+        self.by_dns(&named)
+    }
+
+    /// Resolves `LABEL.local`. A container asks its DNS server, which asks the LAN in turn.
+    fn by_multicast(&self, label: &str) -> Result<Destination<'a>, Error> {
+        let Self { case, source, name, .. } = *self;
+        if source.is_container() {
+            let own = self.by_dns(&[])?;
+            let Destination::Missing(steps) = &own else { return Ok(own) };
+            return Ok(match names::resolve(case, label) {
+                Announcement::Broken(step) => Destination::Missing(vec![step]),
+                Announcement::Unknown(step) if steps.iter().any(|it| it.cause == Some(Cause::DnsNameNotFound)) => {
+                    Destination::Missing(vec![step])
+                }
+                _ => own,
+            });
         }
 
-        let message = format!("cannot resolve {name} for a source outside the cluster; hint: use an address");
-        self.by_runtime()?.ok_or(Error::Invalid(message))
+        let (mut addresses, mut step) = match names::resolve(case, label) {
+            Announcement::Found(addresses, step) => (addresses, step),
+            Announcement::Broken(step) => return Ok(Destination::Missing(vec![step])),
+            Announcement::Unknown(missing) => match dns::resolve(case, source, name, &self.families()) {
+                Some(Resolution::Found(addresses, step)) => return self.resolved(&addresses, &step, &[]),
+                _ => return Ok(Destination::Missing(vec![missing])),
+            },
+        };
+        if source.site.is_some() {
+            step = step.note(format!("Programs on {} need an mDNS client, such as libnss-mdns", source.name));
+        }
+        if let Some(family) = self.family {
+            addresses.retain(|address| Family::of(*address) == family);
+            if addresses.is_empty() {
+                return Err(Error::Invalid(format!("{name} has no {family} address")));
+            }
+        }
+        self.resolved(&addresses, &step, &[])
+    }
+
+    /// Returns whether only a lookup counts, because a browser knows nothing of the records.
+    fn is_browser(&self) -> bool {
+        self.case.is_from_lan || (self.case.url.is_some() && !self.source.is_container())
     }
 
     fn families(&self) -> Vec<Family> {
@@ -94,9 +141,13 @@ impl<'a> Search<'a, '_> {
                 step
             }
             Some(Resolution::Failed(step) | Resolution::Silent(_, step) | Resolution::SilentForHost(.., step)) => {
-                let summary = format!("{name} does not resolve in {}, so its recorded address is used", source.name);
-                let unresolved = Step::ok(StepKind::Dns, step.place, summary).with_status(Status::Unknown);
-                unresolved.note(step.summary).with_fix("To find out why, repeat the command with --dns")
+                let mut destination = self.recorded(named, &[])?;
+                if let Destination::Addresses(candidates) = &mut destination {
+                    for candidate in candidates {
+                        candidate.unresolved = Some(step.clone());
+                    }
+                }
+                return Ok(destination);
             }
         };
         self.recorded(named, &[step])
@@ -112,7 +163,7 @@ impl<'a> Search<'a, '_> {
                 if (!is_host || candidates.is_empty())
                     && let Some(address) = address_of(self.case, side, self.source, family)
                 {
-                    candidates.push(Candidate { side: side.clone(), address, steps: steps.to_vec() });
+                    candidates.push(Candidate { side: side.clone(), address, steps: steps.to_vec(), unresolved: None });
                 }
             }
         }
@@ -142,6 +193,10 @@ impl<'a> Search<'a, '_> {
                 let silence = case.silent_runtime.take();
                 vec![step.notes(silence.map(|silence| format!("A container may have that name, but {silence}")))]
             }
+            Resolution::Silent(server, step) if source.site.is_none() => match lan::former_owner(case, server) {
+                Some(stopped) => vec![stopped.note(step.summary)],
+                None => vec![step],
+            },
             Resolution::Silent(server, step) => unreachable_server(case, source, server, step),
             Resolution::SilentForHost(host, server, step) => {
                 unreachable_server(case, &case.inventory.host(&host), server, step)
@@ -173,7 +228,7 @@ impl<'a> Search<'a, '_> {
                 _ => step.clone(),
             };
             let side = if owner.site.is_some() { owner } else { Side::outside(self.name) };
-            candidates.push(Candidate { side, address, steps: vec![step] });
+            candidates.push(Candidate { side, address, steps: vec![step], unresolved: None });
         }
 
         if candidates.is_empty() {
@@ -190,6 +245,10 @@ impl<'a> Search<'a, '_> {
         let Some(first) = all.first() else { return Ok(None) };
         if let Some(step) = first.obstacle(case) {
             return Ok(Some(Destination::Missing(vec![step])));
+        }
+
+        if self.is_browser() {
+            return Ok(None);
         }
 
         // An application in a container would use the name, but neither a host nor an ID involves DNS.

@@ -2,6 +2,7 @@
 
 mod answer;
 mod blame;
+mod empty;
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -12,7 +13,7 @@ use model::dns::{LAN_IPV4, LAN_IPV6};
 use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::query::{Action, Answer, DnsResponse, ResolverConfig};
-use crate::{Cause, Family, Step, StepKind, step};
+use crate::{Cause, Family, Step, StepKind, lan, step};
 
 /// The address of Docker's embedded resolver in each container.
 const DOCKER_RESOLVER: IpAddr = model::dns::DOCKER_RESOLVER.ip();
@@ -43,7 +44,11 @@ struct Lookup<'a> {
 
 /// Resolves `name`, trying `families` in order. Returns `None` if the source cannot be inspected.
 pub(crate) fn resolve(case: &Case<'_>, source: &Side<'_>, name: &str, families: &[Family]) -> Option<Resolution> {
-    let lookup = Lookup::new(case, source, name)?;
+    let host = case.this_host();
+    let lookup = match source.site {
+        Some(_) => Lookup::new(case, source, name)?,
+        None => Lookup { case, source, site: &host, name, config: lan_config(case)? },
+    };
     if let Some(found) = lookup.in_hosts_file(families) {
         return Some(found);
     }
@@ -96,6 +101,23 @@ pub(crate) fn host_uses(case: &Case<'_>, host: &HostId, server: IpAddr) -> bool 
     config(case, &Site::host(host), "").is_some_and(|config| config.servers.contains(&server))
 }
 
+/// Returns the settings that devices on the LAN get from DHCP, or else those of this host.
+fn lan_config(case: &Case<'_>) -> Option<ResolverConfig> {
+    let leases = lan::endpoints(case).flat_map(|endpoint| &endpoint.lease).filter(|lease| !lease.dns.is_empty());
+    let host = case.this_host();
+    let (servers, search) = match leases.max_by_key(|lease| lease.since) {
+        Some(lease) => (lease.dns.iter().map(|server| IpAddr::V4(*server)).collect(), lease.search.clone()),
+        None => (host_servers(case, &host)?, config(case, &host, "")?.search),
+    };
+    Some(ResolverConfig { servers, search, ndots: 1, ..ResolverConfig::default() })
+}
+
+/// Returns the servers that answer a host's queries.
+fn host_servers(case: &Case<'_>, host: &Site) -> Option<Vec<IpAddr>> {
+    let config = config(case, host, "")?;
+    Some(if config.behind_stub.is_empty() { config.servers } else { config.behind_stub })
+}
+
 fn config(case: &Case<'_>, site: &Site, name: &str) -> Option<ResolverConfig> {
     let Answer::Resolver(config) = case.act(site, Action::Resolver(name.into()))? else { return None };
     Some(config)
@@ -127,6 +149,9 @@ impl<'a> Lookup<'a> {
     }
 
     fn query(&self, site: &Site, server: IpAddr, name: &str, family: Family) -> Option<DnsResponse> {
+        // Unlike a device, the host may be unable to reach a server in one of its containers.
+        let owner = self.case.inventory.owner(server, self.source).and_then(|owner| owner.site);
+        let site = owner.as_ref().filter(|_| self.source.site.is_none()).unwrap_or(site);
         let Answer::Dns(response) = self.case.act(site, Action::Dns { server, name: name.into(), family })? else {
             return None;
         };
@@ -152,6 +177,7 @@ impl<'a> Lookup<'a> {
     fn search(&self, server: IpAddr, families: &[Family]) -> Option<Result<Resolution, DnsResponse>> {
         let mut tried = Vec::new();
         let mut rejected = None;
+        let mut exists = false;
         for name in self.candidates() {
             for family in families {
                 match self.query(self.site, server, &name, *family)? {
@@ -160,7 +186,10 @@ impl<'a> Lookup<'a> {
                     }
                     response @ DnsResponse::Silent(_) => return Some(Err(response)),
                     response @ DnsResponse::Rejected(_) => rejected = Some(response),
-                    response => tried.push(format!("{name}: {response}")),
+                    response => {
+                        exists |= name == self.name && response != DnsResponse::NoSuchName;
+                        tried.push(format!("{name}: {response}"));
+                    }
                 }
             }
         }
@@ -169,8 +198,7 @@ impl<'a> Lookup<'a> {
         }
 
         tried.dedup();
-        let step = self.fail(Cause::DnsNameNotFound, format!("DNS server {server} has no address for {}", self.name));
-        Some(Ok(Resolution::Failed(self.advise(server, step.notes(tried)))))
+        Some(Ok(Resolution::Failed(self.not_found(server, exists, families).notes(tried))))
     }
 
     /// Adds the fix for a name that `server` does not know.

@@ -262,6 +262,11 @@ impl Inventory {
             }
         }
 
+        self.host_with(address)
+    }
+
+    /// Finds the host that has `address` as its VTEP or through host access.
+    pub(crate) fn host_with(&self, address: IpAddr) -> Option<Side<'_>> {
         for (id, _, vtep) in &self.hosts {
             let is_host_access =
                 self.networks.iter().any(|network| self.host_addresses(id, network).contains(&address));

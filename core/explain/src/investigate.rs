@@ -13,7 +13,7 @@ use crate::query::Observer;
 use crate::runtime::Selector;
 use crate::{
     Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, multicast, processes, several, step,
-    verdict,
+    verdict, Verdict, lan, web,
 };
 
 /// Tests whether the request's source can reach its destination, and explains the result.
@@ -22,9 +22,34 @@ use crate::{
 /// Fails if the request is malformed or ambiguous, or if its source does not exist. A host that does not answer is not
 /// an error: the report is then marked as partial.
 pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer) -> Result<Report, Error> {
-    let target = Target::parse(&request.destination)?;
+    let mut case = Case::new(inventory, observer);
+    case.url = request.url()?;
+    case.is_from_lan = request.source.is_empty();
+    let first = investigate(&case, request)?;
+
+    let Some((next, step)) = case.redirect.take().filter(|_| first.verdict == Verdict::Reachable) else {
+        return Ok(first);
+    };
+    case.url = Some(next);
+    let mut second = investigate(&case, request)?;
+    if second.verdict == Verdict::Reachable {
+        return Ok(first);
+    }
+
+    // The usual advice would lead back to the first URL.
+    let fix = "Turn off the redirect or correct the base URL in the application, or make it serve and publish that port";
+    second.fix = Some(fix.into());
+    second.summary = format!("{}. {}", step.summary, second.summary);
+    second.steps.insert(0, Step::ok(step.kind, step.place, step.summary));
+    Ok(second)
+}
+
+fn investigate<'a>(case: &'a Case<'a>, request: &Request) -> Result<Report, Error> {
+    let target = match &case.url {
+        Some(url) => url.target(),
+        None => Target::parse(&request.destination)?,
+    };
     let name = target.name.as_str();
-    let case = &Case::new(inventory, observer);
     let (source, from) = find_source(case, &request.source)?;
     let unresolved = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), target.port);
     let path = Path { source, destination: Side::outside(name), protocol: target.protocol, from, to: unresolved };
@@ -42,12 +67,36 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     };
 
     let has_replicas = candidates.windows(2).any(|pair| pair[0].side.name != pair[1].side.name);
-    several::test(case, &path, candidates, |Candidate { side, address, steps }| {
+    several::test(case, &path, candidates, |Candidate { side, address, steps, unresolved }| {
         let mut path = Path { destination: side, to: SocketAddr::new(address, target.port), ..path.clone() };
-        let tested = follow(case, request, name, &mut path, steps)?;
+        let mut tested = follow(case, request, name, &mut path, steps)?;
+        if let Some(lookup) = unresolved {
+            add_failed_lookup(&path, name, lookup, &mut tested);
+        }
         let shown = if has_replicas { name } else { &path.destination.name };
         Ok(verdict::report(case, &path, shown, tested))
     })
+}
+
+/// Adds the failed `lookup` of a container's name to the test of its recorded address. A fault of the path comes first,
+/// because it may also be the cause of that failure.
+fn add_failed_lookup(path: &Path<'_>, name: &str, lookup: Step, tested: &mut Tested) {
+    let problem = format!("{name} does not resolve in {}", path.source.name);
+    let evidence = lookup.summary.clone();
+    if tested.steps.iter().any(|step| step.status == Status::Failed) {
+        let step = Step::ok(StepKind::Dns, lookup.place, format!("{problem}, so its recorded address is used"));
+        tested.steps.insert(0, step.with_status(Status::Unknown).note(evidence));
+        return;
+    }
+
+    let mut step = Step { summary: problem, ..lookup }.note(evidence);
+    if tested.verified {
+        step = step.note(format!("Its address {} is reachable", path.to.ip()));
+    }
+    if step.fix.is_none() {
+        step = step.with_fix("To find out why, repeat the command with --dns");
+    }
+    tested.steps = vec![step];
 }
 
 /// Tests the path to one address of the destination `name`. `steps` say how that address was found.
@@ -82,6 +131,7 @@ fn follow<'a>(
     select_endpoints(case, path);
     let result = match path.source.site {
         Some(_) => path.test(case),
+        None if case.is_from_lan => lan::test(case, path),
         None => from_outside(case, path)?,
     };
 
@@ -100,10 +150,19 @@ fn follow<'a>(
         steps.extend(ports::displaced(case, &site.host, protocol, path.to.port()));
     }
     steps.extend(result.steps);
+    if let Some(url) = &case.url
+        && !has_failed(&steps)
+    {
+        steps.extend(web::test(case, path, url));
+    }
     Ok(Tested { steps, verified: result.verified })
 }
 
 fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAddr>), Error> {
+    if case.is_from_lan {
+        return Ok((Side::outside(lan::DEVICE), None));
+    }
+
     let this = &case.inventory.this;
     if let Ok(address) = name.parse::<IpAddr>() {
         let address = address.to_canonical();

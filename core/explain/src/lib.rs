@@ -10,6 +10,7 @@
 //!
 //! `path` combines them for one flow. `dns`, `address`, `loss`, `mtu` and `processes` add what one packet cannot show.
 //! `destination` finds the addresses of a name, `several` combines their results, and `containers` asks the runtimes.
+//! `lan` takes the place of a device on the LAN and resolves `.local` names, and `web` tests the server behind a URL.
 //! `multicast` handles broadcast and multicast destinations, without a probe. See `design/diagnosis.md`.
 
 #![forbid(unsafe_code)]
@@ -25,6 +26,7 @@ mod dns;
 mod floating;
 mod inventory;
 mod investigate;
+mod lan;
 mod loss;
 mod mtu;
 mod multicast;
@@ -43,7 +45,9 @@ pub mod runtime;
 mod several;
 mod step;
 mod trail;
+mod url;
 mod verdict;
+mod web;
 
 pub use cause::Cause;
 pub use inventory::Inventory;

@@ -15,7 +15,7 @@ use crate::query::Outcome;
 use crate::round::{Hop, Round};
 use crate::trail::{self, Handoff};
 use crate::{
-    Cause, Direction, Place, Protocol, Status, Step, StepKind, address, containers, mtu, narrate, network_policy,
+    Cause, Direction, Place, Protocol, Status, Step, StepKind, address, containers, lan, mtu, narrate, network_policy,
 };
 
 #[derive(Clone)]
@@ -180,7 +180,7 @@ impl<'a> Path<'a> {
                 "Look for a stateful firewall that sees only one direction, or a service that accepts no connections";
             steps.push(firewall_block(case, round).unwrap_or(step.with_fix(fix)).with_direction(Direction::Reply));
         }
-        if is_sent && let Some(step) = address::duplicate(case, round, &self.destination) {
+        if self.source.site.is_none() && let Some(step) = diagnose::beyond_simulation(&reply) {
             steps.push(step.with_direction(Direction::Reply));
         }
         *outcome == Outcome::Completed && self.source.site.is_some()
@@ -297,6 +297,7 @@ fn lost(leg: &Leg<'_>) -> Vec<Step> {
     if step.cause == Some(Cause::WrongNeighbor) {
         steps.retain(|earlier| earlier.kind != StepKind::Neighbor || earlier.place != step.place);
     }
+    steps.extend(lan::ports::mapping(leg));
     steps.push(step);
     steps
 }

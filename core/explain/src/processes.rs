@@ -7,7 +7,7 @@ use crate::inventory::Side;
 use crate::path::Path;
 use crate::query::{Action, Answer};
 use crate::runtime::Health;
-use crate::{Cause, Protocol, Step, StepKind, containers, step};
+use crate::{Cause, Protocol, Status, Step, StepKind, containers, step};
 
 /// Returns the warnings for both ends of `path`. `name` is the destination as the application knows it.
 pub(crate) fn warnings(case: &Case<'_>, path: &Path<'_>, name: &str) -> Vec<Step> {
@@ -18,7 +18,12 @@ pub(crate) fn warnings(case: &Case<'_>, path: &Path<'_>, name: &str) -> Vec<Step
     if path.source.site != path.destination.site {
         steps.extend(paused(case, &path.source));
     }
-    steps.extend(paused(case, &path.destination).or_else(|| unhealthy(case, &path.destination)));
+    match paused(case, &path.destination) {
+        // A page needs more than the handshake.
+        Some(step) if case.url.is_some() => steps.push(step.with_status(Status::Failed)),
+        Some(step) => steps.push(step),
+        None => steps.extend(unhealthy(case, &path.destination)),
+    }
     steps
 }
 

@@ -1,9 +1,10 @@
 //! The questions that the reasoning asks a host, and their answers.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use model::{HostId, MacAddr, Timestamp};
+use model::view::Finding;
+use model::{Installation, HostId, MacAddr, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Entry, Flow, Route, Space, State, Traced};
@@ -23,6 +24,16 @@ pub trait Observer {
     /// # Errors
     /// Returns the message with which the command would fail.
     fn try_option(&self, network: &str, key: &str, value: &str) -> Result<(), String>;
+
+    /// Returns the current problems of this host, without sending any probes.
+    fn findings(&self) -> Vec<Finding> {
+        Vec::new()
+    }
+
+    /// Returns how Trunkline is installed on this host.
+    fn installation(&self) -> Installation {
+        Installation::Systemd
+    }
 
     /// Returns a random number.
     fn random(&self) -> u64;
@@ -79,6 +90,11 @@ pub enum Action {
         flow: Flow,
         /// How long to wait, in milliseconds.
         wait_ms: u32,
+        /// The name of the interface's network.
+        network: Option<String>,
+        /// Whether no device has the flow's IPv6 source address, so that its neighbor entry must be simulated too.
+        #[serde(default)]
+        is_unused: bool,
     },
     /// Sends echo requests that must not be fragmented. Answer: `Echoes`.
     Echo {
@@ -134,6 +150,22 @@ pub enum Action {
     Proxies(String),
     /// Reads the resolver's configuration, and looks for this name in the hosts file. Answer: `Resolver`.
     Resolver(String),
+    /// Asks for the addresses of `LABEL.local` with multicast DNS. Answer: `Addresses`.
+    MulticastDns {
+        /// The name of the interface on which to ask.
+        interface: String,
+        /// The name without `.local`.
+        label: String,
+    },
+    /// Starts a conversation with a web server in the namespace. Answer: `Web`.
+    Greet {
+        /// The server's socket.
+        server: SocketAddr,
+        /// The `Host` header for the request `HEAD /`, or `None` to start a TLS handshake.
+        host: Option<String>,
+    },
+    /// Asks a DNS server for something that it need not forward. Answer: `Responds`.
+    DnsLiveness(IpAddr),
     /// Sends one DNS query. Answer: `Dns`.
     Dns {
         /// The server.
@@ -183,6 +215,12 @@ pub enum Answer {
     Resolver(ResolverConfig),
     /// The DNS server's response.
     Dns(DnsResponse),
+    /// Whether the server responds.
+    Responds(bool),
+    /// The addresses from all responders.
+    Addresses(Vec<IpAddr>),
+    /// The web server's response.
+    Web(WebResponse),
     /// The query could not be run, for this reason.
     Failed(String),
 }
@@ -206,6 +244,26 @@ pub enum Outcome {
     Error(String),
 }
 
+/// How a server responds to [`Action::Greet`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WebResponse {
+    /// With an HTTP response.
+    Http {
+        /// The status code.
+        status: u16,
+        /// The `Location` header.
+        location: Option<String>,
+    },
+    /// With a TLS record.
+    Tls,
+    /// In another protocol.
+    Other,
+    /// By closing the connection.
+    Closed,
+    /// Not in time.
+    Silent,
+}
+
 /// How a namespace's processes resolve names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -214,6 +272,8 @@ pub struct ResolverConfig {
     pub hosts: Vec<IpAddr>,
     /// The DNS servers.
     pub servers: Vec<IpAddr>,
+    /// The servers behind a host's systemd-resolved, if `servers` has only its stub.
+    pub behind_stub: Vec<IpAddr>,
     /// The search domains.
     pub search: Vec<String>,
     /// The number of dots from which a name is first tried as it is.

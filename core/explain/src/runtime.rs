@@ -13,6 +13,10 @@ use crate::remedy::is_plain;
 pub enum Selector {
     /// Those with this name, Compose service or abbreviated ID.
     Name(String),
+    /// Those that a user may expect at `LABEL.local`, by any of their names or by their project.
+    Label(String),
+    /// Those that were created to share the network of the container with this name.
+    Sidecars(String),
     /// The one with this ID or name.
     Id(Runtime, String),
     /// Those that have this address, or are configured to get it.
@@ -30,6 +34,8 @@ pub struct Container {
     pub name: String,
     /// Its Compose service and network aliases.
     pub aliases: Vec<String>,
+    /// Its Compose project.
+    pub project: Option<String>,
     /// Whether it is running, and why not.
     pub state: RunState,
     /// The result of its health check, if it has one.

@@ -7,7 +7,7 @@ use crate::destination::Candidate;
 use crate::observation::Route;
 use crate::path::Path;
 use crate::query::{Action, Answer, Outcome};
-use crate::{AddressResult, Cause, Error, Family, Protocol, Report, Status, Verdict};
+use crate::{AddressResult, Cause, Error, Family, Protocol, Report, Status, Step, StepKind, Verdict};
 
 /// The most addresses whose path is followed step by step, which takes seconds if it fails. Others are only probed.
 const MAX_FOLLOWED: usize = 4;
@@ -39,7 +39,8 @@ pub(crate) fn test<'a>(
     let mut results = Vec::new();
     for candidate in usable {
         let result = untested(case, &candidate, "No probe could be sent");
-        if reports.len() >= MAX_FOLLOWED {
+        // Simulated requests cannot be sampled.
+        if reports.len() >= MAX_FOLLOWED && path.source.site.is_some() {
             results.push(sampled(result, path.protocol, answered.as_deref()));
             continue;
         }
@@ -53,6 +54,10 @@ pub(crate) fn test<'a>(
         results.push(untested(case, candidate, &reason));
     }
 
+    if let Some(report) = browser_fallback(case, &reports, &results) {
+        return Ok(Report { addresses: results, ..report });
+    }
+
     let worst = reports.into_iter().min_by_key(rank);
     let report = worst.ok_or_else(|| Error::Invalid(format!("{} has no address", path.destination.name)))?;
     Ok(if is_single { report } else { combine(case, &path.destination.name, report, results) })
@@ -61,7 +66,13 @@ pub(crate) fn test<'a>(
 /// Returns false if applications skip `address` at once, because the source does not use its family to get there.
 fn can_use(case: &Case<'_>, path: &Path<'_>, address: IpAddr) -> bool {
     let source = &path.source;
-    let Some(site) = &source.site else { return true };
+    let this = case.this_host();
+    let site = match &source.site {
+        Some(site) => site,
+        // The host sends the probes that are not simulated.
+        None if case.is_from_lan && case.inventory.owner(address, source).is_none() => &this,
+        None => return true,
+    };
     let is_on_link = source.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).any(|own| own.contains(&address));
     // In these cases, a missing route is a fault.
     if is_on_link || (address.is_ipv4() && !source.lacks_ipv4()) {
@@ -127,6 +138,38 @@ fn rank(report: &Report) -> u8 {
     }
 }
 
+/// Returns the family in which all addresses fail, if all those in the other family work.
+fn failing_family(results: &[AddressResult]) -> Option<Family> {
+    let failed = results.iter().find(|result| result.verdict == Some(Verdict::Unreachable))?;
+    let family = Family::of(failed.address);
+    for result in results {
+        let expected = if Family::of(result.address) == family { Verdict::Unreachable } else { Verdict::Reachable };
+        if result.verdict.is_some_and(|verdict| verdict != expected) {
+            return None;
+        }
+    }
+    results.iter().any(|result| result.verdict == Some(Verdict::Reachable)).then_some(family)
+}
+
+/// Returns the report for IPv4 with a warning, if a URL fails only over IPv6. Browsers try both (RFC 8305).
+fn browser_fallback(case: &Case<'_>, reports: &[Report], results: &[AddressResult]) -> Option<Report> {
+    if case.url.is_none() || failing_family(results) != Some(Family::Ipv6) {
+        return None;
+    }
+
+    // They keep a connection that succeeds, whatever the server then responds.
+    let failure = reports.iter().flat_map(|report| &report.steps).find(|step| step.status == Status::Failed)?;
+    if failure.kind == StepKind::Process {
+        return None;
+    }
+
+    let mut report = reports.iter().find(|report| report.verdict == Verdict::Reachable)?.clone();
+    let summary = format!("Only IPv6 fails, so browsers use IPv4. {}", failure.summary);
+    report.summary = format!("{}. Warning: {summary}", report.summary);
+    report.steps.push(Step { summary, status: Status::Warning, ..failure.clone() });
+    Some(report)
+}
+
 fn combine(case: &Case<'_>, name: &str, mut report: Report, mut results: Vec<AddressResult>) -> Report {
     let count = |verdict| results.iter().filter(|result| result.verdict == Some(verdict)).count();
     let tested = results.iter().filter(|result| result.verdict.is_some()).count();
@@ -135,7 +178,10 @@ fn combine(case: &Case<'_>, name: &str, mut report: Report, mut results: Vec<Add
         let verb = if failed == 1 { "fails" } else { "fail" };
         report.verdict = Verdict::Unreliable;
         report.cause = report.cause.or(Some(Cause::PacketLost));
-        report.summary = format!("{failed} of the {tested} addresses of {name} {verb}. {}", report.summary);
+        report.summary = match failing_family(&results) {
+            Some(family) => format!("Only {family} fails. {}", report.summary),
+            None => format!("{failed} of the {tested} addresses of {name} {verb}. {}", report.summary),
+        };
     } else if report.verdict == Verdict::Reachable && count(Verdict::Inconclusive) > 0 {
         report.verdict = Verdict::Inconclusive;
         report.cause = Some(Cause::NotInspected);

@@ -30,7 +30,7 @@ pub(crate) fn report(case: &Case<'_>, path: &Path<'_>, name: &str, Tested { mut 
         steps.iter().find(|step| step.status == Status::Failed).or(steps.iter().rfind(|step| is_open(step))).cloned();
     let (verdict, summary) = match &deciding {
         Some(step) => verdict_of(step, &steps),
-        None => (Verdict::Reachable, proven(path, name, &steps)),
+        None => (Verdict::Reachable, proven(case, path, name, &steps)),
     };
 
     if verdict == Verdict::Unreachable && !steps.iter().any(|step| has_reached(step, &destination)) {
@@ -58,14 +58,22 @@ pub(crate) fn report(case: &Case<'_>, path: &Path<'_>, name: &str, Tested { mut 
 }
 
 /// States what a successful test of `path` has shown, and what may still make an application fail.
-fn proven(path: &Path<'_>, to: &str, steps: &[Step]) -> String {
-    let from = &path.source.name;
+fn proven(case: &Case<'_>, path: &Path<'_>, to: &str, steps: &[Step]) -> String {
+    let from = if case.is_from_lan { "A device on the LAN" } else { &path.source.name };
     let port = path.to.port();
     let mut summary = match path.protocol {
-        Protocol::Tcp => format!("{from} can open a TCP connection to port {port} of {to}"),
+        Protocol::Tcp => match &case.url {
+            Some(url) => format!("{from} can connect to {url}"),
+            None => format!("{from} can open a TCP connection to port {port} of {to}"),
+        },
         Protocol::Udp => format!("{from} gets a reply from UDP port {port} of {to}"),
         Protocol::Icmp => format!("{from} can ping {to}"),
     };
+
+    // A status such as 404 may be just what the user is asking about.
+    if let Some(response) = steps.iter().find(|step| step.kind == StepKind::Process && step.status == Status::Ok) {
+        summary = format!("{summary}, and {}", response.summary);
+    }
 
     for step in steps {
         let is_unverified = matches!(step.kind, StepKind::Dns | StepKind::Nat) && step.status == Status::Unknown;

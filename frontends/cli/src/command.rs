@@ -161,14 +161,18 @@ enum Command {
     /// containers: to the gateway, the host, the DNS servers and other hosts. It reports each problem with a code, and
     /// lists what it could not test. To test one connection, use `trunkline explain`.
     Check(check::Args),
-    /// Explain why a connection works or fails
+    /// Explain why a URL or a connection works or fails
     ///
-    /// This command sends a probe from the source to each address of the destination, and follows it through every
+    /// With a URL, this command tests what a device on the LAN needs to open it: the name, each address, the port
+    /// mapping, the filters and the server.
+    ///
+    /// With a source and a destination, it sends a probe to each address of the latter, and follows it through every
     /// interface on both hosts. It prints the verdict, the failing step and a fix. Add `-v` to see the whole path.
     ///
     /// It accepts any container of Docker or Podman, including those that are stopped or on no Trunkline network.
     ///
-    /// The probe is a TCP connection without data, an empty UDP datagram or a ping. Nothing is changed.
+    /// The probe is a TCP connection without data, an empty UDP datagram or a ping. For a URL, a container also gets
+    /// the request `HEAD /` or the start of a TLS handshake. Nothing is changed.
     ///
     /// For a broadcast or multicast address, it sends no probe. It checks the sender's route, the hosts that get a
     /// copy, the group's members and their network policies, so the result is at best inconclusive.

@@ -218,6 +218,7 @@ impl Found {
                 .with_fix(self.run(case, &format!("network connect {network}"))),
             NetworkMode::Shared => step
                 .note("It shares the network of another container, which has stopped or restarted since")
+                .note("If that container was recreated, this one must be recreated too")
                 .with_fix(format!("Make sure that the other container is running. {}", self.run(case, "restart"))),
             NetworkMode::Host | NetworkMode::None => step.with_fix(format!("Recreate {name} with a network")),
         })

@@ -6,7 +6,7 @@ use super::{Found, details, on_host};
 use crate::case::Case;
 use crate::inventory::Side;
 use crate::runtime::{Health, NetworkMode, RunState, Selector};
-use crate::{Cause, Step, step};
+use crate::{Cause, Step, lan, step};
 
 /// A port on which nothing listens.
 pub(crate) struct Closed {
@@ -28,13 +28,17 @@ impl Closed {
             format!("{verb} port {} instead, {reason}, or make the service listen on port {port}", either(ports))
         };
         let listening = format!("on which {name} listens");
+        let for_url = lan::ports::fix_for_url(case, side, self);
 
         let Some(found) = details(case, side) else {
             if self.open.is_empty() {
                 return step.with_fix("Start the service and check its port number");
             }
-            return step.with_fix(other_port(&self.open, &listening));
+            return step.with_fix(for_url.unwrap_or_else(|| other_port(&self.open, &listening)));
         };
+        if let Some(sidecar) = lan::ports::missing_sidecar(case, side, self) {
+            return sidecar.note(step.summary);
+        }
 
         let container = &found.container;
         let exposed: Vec<u16> =
@@ -44,6 +48,8 @@ impl Closed {
             step.with_fix(format!("Connect to port {target} instead. Port {port} is published only on the host"))
         } else if container.health == Some(Health::Starting) {
             step.note(format!("The health check of {name} has not passed yet")).with_fix("Wait until it has started")
+        } else if let Some(fix) = for_url {
+ step.with_fix(fix)
         } else if !self.open.is_empty() && !exposed.contains(&port) {
             step.with_fix(other_port(&self.open, &listening))
         } else if !exposed.is_empty() && !exposed.contains(&port) {
@@ -63,6 +69,10 @@ impl Closed {
     pub(crate) fn on_host(&self, case: &Case<'_>, host: &HostId, step: &Step) -> Option<Step> {
         let Self { protocol, port, .. } = *self;
         let all = on_host(case, host, Selector::Port(protocol, port));
+        if let Some((name, url)) = lan::ports::moved_to_lan(case, &all, port) {
+            let note = format!("{name} publishes its ports on its own address, not on the host's");
+            return Some(step.clone().note(note).with_fix(format!("Open {url} instead")));
+        }
         if let Some(found) = all.iter().find(|found| found.container.target_of(protocol, port).is_some()) {
             let name = &found.container.name;
             return Some(found.obstacle(case)?.note(format!("{name} publishes port {port}, on which nothing listens")));

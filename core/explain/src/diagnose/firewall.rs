@@ -119,8 +119,6 @@ fn fix_for(case: &Case<'_>, site: &Site, state: &State, block: &Block) -> String
         "Other traffic fills the queue. Reduce it, or raise the container's ingress_rate or egress_rate"
     } else if block.location.contains("between_networks") {
         "Connect to the container itself, or give it NET_ADMIN if it should route between its networks"
-    } else if block.location.contains("trunkline-ports-") {
-        "To open the port, publish it without an address such as 127.0.0.1"
     } else if block.location.contains("trunkline-host-access") {
         "Host access admits only traffic between the overlay and the host's address on it, and never to the ports \
          of the store or of Trunkline"

@@ -14,6 +14,7 @@ mod interface;
 mod neighbor;
 mod routing;
 mod socket;
+mod subnet;
 mod switch;
 mod tunnel;
 
@@ -24,8 +25,9 @@ pub(crate) use host::failed as failed_host;
 use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::observation::{Flow, Traced};
+use crate::trail::Handoff;
 use crate::round::{Hop, Round};
-use crate::{Cause, Direction, Step, StepKind, address, containers, narrate, network_policy};
+use crate::{Cause, Direction, Step, StepKind, address, containers, lan, narrate, network_policy};
 
 /// One direction of a flow, in which the packet was lost.
 #[derive(Clone, Copy)]
@@ -93,6 +95,7 @@ impl Leg<'_> {
             .or_else(|| routing::detour(self))
             .or_else(|| host_access::bypassed(self))
             .or_else(|| routing::missing_gateway(self))
+.or_else(|| subnet::sent_to_router(self))
     }
 
     /// Looks for a proven cause. Some are ruled out if the packet `arrived` in the receiver's namespace, or if it
@@ -102,7 +105,7 @@ impl Leg<'_> {
             return Some(step);
         }
 
-        if let Some(step) = network_policy::dropped(self) {
+        if let Some(step) = network_policy::dropped(self).or_else(|| lan::ports::closed(self)) {
             return Some(step);
         }
         let blocked = firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction);
@@ -220,6 +223,21 @@ impl Leg<'_> {
     fn packet(&self) -> &'static str {
         if self.direction == Direction::Request { "request" } else { "reply" }
     }
+}
+
+/// Tests what a simulated request skips: that only the container has its address, and that the switch passes its frames.
+pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
+    let at = reply.trail.first()?.at;
+    if let Some(step) = interface::chain(reply, at).or_else(|| address::duplicate(reply.case, reply.round, reply.from)) {
+        return Some(step);
+    }
+
+    // The reply to a client that does not exist stays on the host, so the router's answer must do instead.
+    let client = reply.flow.destination.ip();
+    let destination = if lan::is_simulated(client) { lan::routers(reply.from.endpoint()?).next()? } else { client };
+    let handoff = Handoff { at, destination, gateway: None, table: None, mac: None };
+    let is_neighbor = at.link.addresses.iter().any(|own| own.contains(&destination));
+    if is_neighbor && handoff.is_vacant(reply.case) { Some(neighbor::unanswered(reply, &handoff)) } else { None }
 }
 
 /// Returns whether the hop hands the packet to its namespace, and not to a bridge or a tunnel.

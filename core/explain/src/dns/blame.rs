@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use super::{DOCKER_RESOLVER, Lookup, MAX_SERVERS, Resolution};
 use crate::inventory::Site;
-use crate::query::DnsResponse;
-use crate::{Cause, Family, network_policy, step};
+use crate::query::{Action, Answer, DnsResponse};
+use crate::{Cause, Family, Step, network_policy, step};
 
 impl Lookup<'_> {
     /// Decides whether `server` is at fault itself or forwards to a server that is.
@@ -46,6 +46,9 @@ impl Lookup<'_> {
         let step = self
             .fail(Cause::DnsServerFailed, summary)
             .with_fix(format!("Check the DNS server at {server}, or configure another one"));
+        if let Some(step) = self.fails_to_forward(self.site, server, response) {
+            return Resolution::Failed(step);
+        }
         match response {
             DnsResponse::Silent(_) => Resolution::Silent(server, step),
             DnsResponse::Rejected(_) if self.answers_others(server) => {
@@ -56,6 +59,21 @@ impl Lookup<'_> {
             }
             _ => Resolution::Failed(step),
         }
+    }
+
+    /// Reports a `server` that fails with `response`, but responds for a name that it need not forward.
+    fn fails_to_forward(&self, sender: &Site, server: IpAddr, response: &DnsResponse) -> Option<Step> {
+        let is_alive = match response {
+            DnsResponse::Rejected(code) => code == "SERVFAIL",
+            _ => self.case.act(sender, Action::DnsLiveness(server))? == Answer::Responds(true),
+        };
+        if !is_alive {
+            return None;
+        }
+
+        let summary = format!("DNS server {server} is running, but gets no answer for {} from upstream", self.name);
+        let step = self.fail(Cause::DnsUpstreamFailed, summary).note(format!("A query to {server}: {response}"));
+        Some(step.with_fix(format!("Check the internet connection, and the upstream servers of {server}")))
     }
 
     /// Repeats the query from the server's own namespace, or else from a host that uses the same server. A container
@@ -111,6 +129,10 @@ impl Lookup<'_> {
         }
 
         let (first, sender, response) = failed.first()?;
+        if let Some(step) = self.fails_to_forward(sender, *first, response) {
+            return Some(Resolution::Failed(step.note(symptom)));
+        }
+
         let servers = step::list(failed.iter().map(|(upstream, ..)| upstream));
         let setting = if server == DOCKER_RESOLVER && self.config.has_own_forwarders {
             format!("the DNS servers of {}", self.source.name)

@@ -9,7 +9,7 @@ use crate::inventory::{Side, Site};
 use crate::observation::{Class, Flow, Route, Traced};
 use crate::query::{Action, Answer, Outcome};
 use crate::round::{Hop, Round};
-use crate::{containers, trail};
+use crate::{containers, lan, trail};
 
 /// How long the first probe waits, in milliseconds. It allows for one retransmitted SYN.
 const FIRST_WAIT_MS: u32 = 1300;
@@ -37,7 +37,8 @@ impl<'a> Path<'a> {
             let action = if self.source.site.is_some() {
                 Action::Probe { flow, wait_ms }
             } else {
-                Action::Simulate { flow, wait_ms }
+                let network = self.destination.endpoint().map(|endpoint| endpoint.network.clone());
+                Action::Simulate { flow, wait_ms, network, is_unused: self.from.is_some_and(lan::is_simulated) }
             };
             let (round, answer) = Round::run(case, &sites, flow, &traced, || case.act(site, action));
             if !round.states.contains_key(site) {

@@ -18,11 +18,13 @@ const FAILURE: u8 = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// A container (see "Container names" in `--help`), a host's name, `host` for this host, or an IP address
-    source: String,
-    /// The same, or a DNS name. Add :PORT for TCP or :PORT/udp for UDP. Without a port, the test uses ping
+    /// A URL to test from the LAN. With a destination: a container (see "Container names" in `--help`), a host's name,
+    /// `host` for this host, or an IP address
+    #[arg(value_name = "URL|SOURCE")]
+    first: String,
+    /// Any of these, or a DNS name. Add :PORT for TCP or :PORT/udp for UDP. Without a port, the test uses ping
     #[arg(value_name = "DESTINATION[:PORT]")]
-    destination: String,
+    destination: Option<String>,
     /// Test only IPv4 addresses
     #[arg(short = '4', long, conflicts_with = "ipv6")]
     ipv4: bool,
@@ -53,9 +55,11 @@ impl Args {
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    let request = Request {
-        source: args.source.clone(),
-        destination: args.destination.clone(),
+    let (source, destination) = match &args.destination {
+        Some(destination) => (args.first.clone(), destination.clone()),
+        None => (String::new(), args.first.clone()),
+    };
+    let request = Request { source, destination,
         family: args.family(),
         dns: args.dns,
     };

@@ -407,6 +407,9 @@ trunkline check --peers",
     (
         "explain",
         r"
+# Why does this URL not open on the LAN?
+trunkline explain http://jellyfin.local
+
 # Can the container web connect to port 5432 of the container db?
 trunkline explain web db:5432
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use explain::runtime::{Container, Health, NetworkMode, RunState, Selector};
 use model::lookup::Lookup;
-use model::{PortProtocol, Runtime, compose};
+use model::{PortProtocol, Runtime, compose, mdns};
 
 use crate::docker::client::Client;
 use crate::docker::objects::{ContainerDetails, ContainerState, ContainerSummary};
@@ -24,24 +24,30 @@ pub(crate) type Described = (Container, Option<PathBuf>);
 pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::Result<Vec<Described>> {
     let client = Client::new(socket.to_owned());
     if let Selector::Id(owner, id) = selector {
-        return if *owner == runtime { Ok(vec![inspect(runtime, &client, id)?]) } else { Ok(Vec::new()) };
+        return if *owner == runtime { Ok(vec![described(runtime, &inspect(&client, id)?)]) } else { Ok(Vec::new()) };
     }
 
     let all = true;
     let mut listed = client.containers(all)?;
+    let ids: Vec<String> = listed.iter().map(|summary| summary.id.clone()).collect();
+    let owner = match selector {
+        Selector::Sidecars(name) => Some(inspect(&client, name)?),
+        _ => None,
+    };
     listed.retain(|summary| may_match(summary, selector));
     if let Selector::Name(name) = selector
         && listed.iter().any(|summary| summary.name() == Some(name))
     {
         listed.retain(|summary| summary.name() == Some(name));
     }
-    listed.sort_by_key(|summary| summary.state != "running");
+    listed.sort_by_key(|summary| (!is_likely(summary, selector), summary.state != "running"));
 
     let deadline = Instant::now() + TIME_LIMIT;
     let mut found = Vec::new();
     for summary in listed {
-        match inspect(runtime, &client, &summary.id) {
-            Ok(described) if has_port(&described.0, selector) => found.push(described),
+        match inspect(&client, &summary.id) {
+            Ok(details) if owner.as_ref().is_some_and(|owner| !is_sidecar(&details, owner, &ids)) => {}
+            Ok(details) if is_match(runtime, &details, selector) => found.push(described(runtime, &details)),
             Err(error) if is_timeout(&error) && found.is_empty() => return Err(error),
             // The container may have been removed since the listing.
             _ => {}
@@ -66,6 +72,9 @@ fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
                 || summary.labels.get(compose::SERVICE) == Some(name)
                 || Lookup::new(name, None).is_id(&summary.id)
         }
+        // The listing has neither hostnames nor aliases.
+        Selector::Label(_) => summary.labels.get(compose::ONE_OFF).is_none_or(|value| value != "True"),
+        Selector::Sidecars(_) => summary.network_settings.networks.is_empty(),
         Selector::Address(address) => summary.network_settings.networks.values().any(|settings| {
             let known = [&settings.ipv4, &settings.ipv6, &settings.configured.ipv4, &settings.configured.ipv6];
             known.into_iter().any(|own| own.parse::<IpAddr>() == Ok(*address))
@@ -80,22 +89,50 @@ fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
     }
 }
 
-fn has_port(container: &Container, selector: &Selector) -> bool {
-    let Selector::Port(protocol, port) = *selector else { return true };
-    container.exposed.contains(&(protocol, port))
-        || container.target_of(protocol, port).or(container.published_as(protocol, port)).is_some()
+/// Returns whether to inspect a container before the time limit can be reached.
+fn is_likely(summary: &ContainerSummary, selector: &Selector) -> bool {
+    let Selector::Label(label) = selector else { return true };
+    summary.name().is_some_and(|name| name.contains(label)) || summary.labels.values().any(|value| value == label)
+}
+
+fn is_match(runtime: Runtime, details: &ContainerDetails, selector: &Selector) -> bool {
+    let container = describe(runtime, details);
+    match *selector {
+        Selector::Port(protocol, port) => {
+            container.exposed.contains(&(protocol, port))
+                || container.target_of(protocol, port).or(container.published_as(protocol, port)).is_some()
+        }
+        Selector::Label(ref label) => {
+            let hostname = if details.has_borrowed_hostname() { None } else { Some(&details.config.hostname) };
+            let mut names = container.aliases.iter().chain([&container.name]).chain(&container.project).chain(hostname);
+            names.any(|name| mdns::label_of(name).as_ref() == Some(label))
+        }
+        _ => true,
+    }
+}
+
+/// Returns whether a container shares the network of `owner`, or of one in its project that is no longer among `ids`.
+fn is_sidecar(details: &ContainerDetails, owner: &ContainerDetails, ids: &[String]) -> bool {
+    let Some(shared) = details.host_config.network_mode.strip_prefix("container:") else { return false };
+    let project = details.config.labels.get(compose::PROJECT);
+    let is_same_project = project.is_some() && project == owner.config.labels.get(compose::PROJECT);
+    shared == owner.id
+        || shared == owner.name.trim_start_matches('/')
+        || (is_same_project && ids.iter().all(|id| id != shared))
 }
 
 /// Inspects the container with this name or ID, which can come from another host and becomes part of a URL.
-fn inspect(runtime: Runtime, client: &Client, name: &str) -> io::Result<Described> {
+fn inspect(client: &Client, name: &str) -> io::Result<ContainerDetails> {
     if !explain::remedy::is_plain(name) || name.contains('/') {
         return Err(io::ErrorKind::InvalidInput.into());
     }
+    client.container(name)
+}
 
-    let details = client.container(name)?;
-    let container = describe(runtime, &details);
+fn described(runtime: Runtime, details: &ContainerDetails) -> Described {
+    let container = describe(runtime, details);
     let is_running = container.state == RunState::Running;
-    Ok((container, is_running.then(|| format!("/proc/{}/ns/net", details.state.pid).into())))
+    (container, is_running.then(|| format!("/proc/{}/ns/net", details.state.pid).into()))
 }
 
 fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
@@ -105,6 +142,7 @@ fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
         runtime,
         name: details.name.trim_start_matches('/').to_owned(),
         aliases: aliases.chain(details.config.labels.get(compose::SERVICE)).cloned().collect(),
+        project: details.config.labels.get(compose::PROJECT).cloned(),
         state: run_state(&details.state),
         health: match details.state.health.status.as_str() {
             "starting" => Some(Health::Starting),

@@ -190,7 +190,7 @@ fn failed_step(report: Report) -> Option<Step> {
 /// Returns whether a policy or the container's own settings stop the probe.
 fn is_intended(step: &Step) -> bool {
     match step.cause {
-        Some(Cause::PolicyDrop | Cause::EchoIgnored) => true,
+        Some(Cause::PolicyDrop | Cause::PortClosed | Cause::EchoIgnored) => true,
         Some(
             Cause::FirewallDrop
             | Cause::TrafficControlDrop

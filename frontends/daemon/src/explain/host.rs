@@ -5,8 +5,8 @@ use std::io;
 
 use axum::http::StatusCode;
 use explain::observation::Space;
-use explain::query::{Answer, Query, ResolverConfig};
-use kernel::Namespace;
+use explain::query::{Action, Answer, Query, ResolverConfig};
+use kernel::{Namespace, Netns};
 use parking_lot::Mutex;
 use probe::path::Watch;
 use tokio::sync::Semaphore;
@@ -91,13 +91,21 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
         Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector)?)),
         Query::In(space, action) => {
             let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
-            let mut answer = probe::path::act(&namespace, action)?;
+            let mut answer = probe::path::act_beside(&namespace, dns_namespace(app, action).as_ref(), action)?;
             if let Answer::Resolver(config) = &mut answer {
                 add_own_forwarders(app, &namespace, config);
             }
             Ok(answer)
         }
     }
+}
+
+/// Opens the namespace of the DNS server on the network on which `action` simulates a request.
+fn dns_namespace(app: &App, action: &Action) -> Option<Namespace> {
+    let Action::Simulate { network: network @ Some(_), .. } = action else { return None };
+    let (_, netns) = app.engine.dns_listeners().into_iter().find(|(listener, _)| listener.network == *network)?;
+    let (Netns::Overlay(file) | Netns::Sandbox(file)) = netns else { return None };
+    Namespace::open(&file.path, Some(file.id.inode)).ok()
 }
 
 fn open(app: &App, known: &Namespaces, space: &Space) -> io::Result<Namespace> {

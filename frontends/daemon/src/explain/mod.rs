@@ -4,6 +4,7 @@ pub(crate) mod host;
 mod namespaces;
 mod runtimes;
 
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::extract::State;
@@ -12,8 +13,8 @@ use axum::response::Response;
 use explain::query::{Action, Answer, Query};
 use explain::{Error, Inventory, Observer, Report, Request};
 use model::update::NetworkUpdate;
-use model::view::{HostState, HostView, StoreState};
-use model::{ErrorCode, HostId, Timestamp};
+use model::view::{Finding, HostState, HostView, StoreState};
+use model::{ErrorCode, HostId, Installation, Timestamp};
 use tokio::sync::Semaphore;
 
 use crate::app::{self, App, Payload};
@@ -103,7 +104,7 @@ impl Observer for Cluster<'_> {
                 | Action::Sample(_)
                 | Action::Simulate { .. }
                 | Action::Echo { .. }
-                | Action::Dns { .. },
+                | Action::Greet { .. } | Action::DnsLiveness(_) | Action::Dns { .. },
             ) => probe::path::MAX_WAIT,
             Query::Containers(_) => RUNTIME_TIME,
             Query::Watch { traced, .. } if !traced.is_empty() => TRACE_TIME,
@@ -123,6 +124,19 @@ impl Observer for Cluster<'_> {
         let dry_run = true;
         self.app.engine.update_network(network, &update, dry_run).map_err(|error| error.to_string())?;
         Ok(())
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        // A check can be the caller, so this must not wait for the scheduler.
+        let diagnosis = self.app.engine.diagnosis();
+        let mut findings = diagnosis.audit_host().unwrap_or_default();
+        findings.extend(diagnosis.problems());
+        findings.retain(|finding| finding.code.is_fault());
+        findings
+    }
+
+    fn installation(&self) -> Installation {
+        Installation::detect(Path::exists)
     }
 
     fn random(&self) -> u64 {

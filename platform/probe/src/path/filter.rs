@@ -40,6 +40,17 @@ pub(crate) enum Select {
     Encrypted,
 }
 
+/// Like [`program`], but copies `bytes` of each packet.
+pub(crate) fn with_snap_length(select: Select, bytes: u32) -> Vec<Instruction> {
+    let mut instructions = program(select);
+    for (code, .., length) in &mut instructions {
+        if *code == RETURN && *length == SNAP_LENGTH {
+            *length = bytes;
+        }
+    }
+    instructions
+}
+
 #[derive(Default)]
 struct Program(Vec<Instruction>);
 

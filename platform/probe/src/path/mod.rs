@@ -7,6 +7,7 @@ mod decode;
 mod filter;
 mod links;
 pub mod liveness;
+mod mdns;
 mod path_mtu;
 mod processes;
 mod procfs;
@@ -17,6 +18,7 @@ mod solicit;
 mod tables;
 mod tap;
 mod watch;
+mod web;
 
 use std::io;
 use std::net::IpAddr;
@@ -29,6 +31,7 @@ pub use watch::Watch;
 
 /// The longest time that an action waits for a response.
 pub const MAX_WAIT: Duration = Duration::from_secs(4);
+const LIVENESS_WAIT: Duration = Duration::from_secs(1);
 const DNS_PORT: u16 = plan::dns::PORT;
 /// The most packet sizes or target addresses in one action.
 const MAX_ITEMS: usize = 16;
@@ -40,11 +43,20 @@ const MAX_FLOWS: usize = 40;
 /// # Errors
 /// Fails if the namespace cannot be entered or a socket cannot be opened. A probe that fails is not an error.
 pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
+    act_beside(namespace, None, action)
+}
+
+/// Like [`act`], but sends a simulated request from the namespace of the network's DNS server, if there is one.
+///
+/// # Errors
+/// See [`act`].
+pub fn act_beside(namespace: &Namespace, dns: Option<&Namespace>, action: &Action) -> io::Result<Answer> {
+    let sibling = dns.and_then(|dns| dns.run(simulate::Sibling::open).ok());
     let wait = |milliseconds: &u32| Duration::from_millis((*milliseconds).into()).min(MAX_WAIT);
     namespace.run(|| match action {
         Action::Probe { flow, wait_ms } => sending::send(flow, wait(wait_ms)).map(Answer::Outcome),
         Action::Sample(flows) => sending::sample(&flows[..flows.len().min(MAX_FLOWS)]).map(Answer::Outcomes),
-        Action::Simulate { flow, wait_ms } => simulate::receive(flow, wait(wait_ms)).map(Answer::Outcome),
+        Action::Simulate { flow, wait_ms, is_unused, .. } => simulate::receive(flow, sibling.as_ref(), *is_unused, wait(wait_ms)).map(Answer::Outcome),
         Action::Echo { flow, sizes, wait_ms } => {
             let (mtu, answered) = sending::echo(flow, capped(sizes), wait(wait_ms))?;
             Ok(Answer::Echoes { mtu, answered })
@@ -63,6 +75,9 @@ pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
         Action::IsPaused => Ok(Answer::Paused(processes::is_paused(namespace))),
         Action::Proxies(host) => Ok(Answer::Variables(processes::proxy_variables(namespace, host))),
         Action::Resolver(name) => Ok(Answer::Resolver(resolver::config(namespace, name))),
+        Action::MulticastDns { interface, label } => mdns::addresses(interface, label).map(Answer::Addresses),
+        Action::Greet { server, host } => web::greet(*server, host.as_deref()).map(Answer::Web),
+        Action::DnsLiveness(server) => Ok(Answer::Responds(liveness::dns_status(namespace, *server, LIVENESS_WAIT) > liveness::DnsStatus::Silent)),
         Action::Dns { server, name, family } => Ok(Answer::Dns(resolver::query(*server, name, *family))),
     })
 }

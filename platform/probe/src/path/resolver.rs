@@ -25,6 +25,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_ENTRIES: usize = 16;
 /// The length of the longest domain name in text form (RFC 1035 section 2.3.4).
 const MAX_DOMAIN_BYTES: usize = 253;
+/// The address of systemd-resolved.
+const RESOLVED_STUB: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53));
 
 /// Reads resolv.conf, and looks for `name` in the hosts file.
 pub(crate) fn config(namespace: &Namespace, name: &str) -> ResolverConfig {
@@ -35,7 +37,12 @@ pub(crate) fn config(namespace: &Namespace, name: &str) -> ResolverConfig {
 
     let resolv_conf = read_etc(namespace, process, "resolv.conf").unwrap_or_default();
     let hosts = read_etc(namespace, process, "hosts").unwrap_or_default();
-    parse(&resolv_conf, &hosts, name)
+    let mut config = parse(&resolv_conf, &hosts, name);
+    if is_host && config.servers == [RESOLVED_STUB] {
+        let uplinks = read_in("/", Path::new("/run/systemd/resolve/resolv.conf")).unwrap_or_default();
+        config.behind_stub = parse(&uplinks, "", name).servers;
+    }
+    config
 }
 
 /// Reads a file in /etc as the namespace's processes see it.
@@ -102,6 +109,7 @@ fn parse(resolv_conf: &str, hosts: &str, name: &str) -> ResolverConfig {
         hosts: hosts.lines().filter_map(|line| host_address(line, name)).take(MAX_ENTRIES).collect(),
         servers: config.addresses().map(|(address, _)| address).take(MAX_ENTRIES).collect(),
         search: search.into_iter().filter(|domain| domain.len() <= MAX_DOMAIN_BYTES).take(MAX_ENTRIES).collect(),
+        behind_stub: Vec::new(),
         ndots: config.number("ndots").unwrap_or(1) as usize,
         has_own_forwarders: resolv_conf.contains("# Overrides: [nameservers"),
         forwarders: forwarders.take(MAX_ENTRIES).collect(),

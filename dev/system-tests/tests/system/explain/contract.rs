@@ -42,7 +42,7 @@ fn verdict_claims_only_what_was_verified() {
         // An application may use either family.
         lab.sh("ov2", "drop ip6 input tcp dport 80");
         let output = lab.daemon("h1").cli(["explain", "ov1", "ov2:80"]).unwrap();
-        assert!(output.stdout.starts_with("Unreliable: 1 of the 2 addresses of ov2 fails"), "{output}");
+        assert!(output.stdout.starts_with("Unreliable: Only IPv6 fails"), "{output}");
         assert!(output.stdout.contains("✓ 10.9.0.") && output.stdout.contains("✗ fd00:9::"), "{output}");
         lab.sh("ov2", "undrop ip6");
 

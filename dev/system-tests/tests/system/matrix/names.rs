@@ -1,5 +1,7 @@
 //! Scenarios for hostnames and DNS.
 
+use std::net::TcpListener;
+
 use testkit::until;
 
 use super::scene::{DHCP, IPV6, LAN, Outcome, Scene};
@@ -39,6 +41,8 @@ pub(super) fn local_names(scene: &Scene<'_>) -> Outcome {
     }
     until!(mdns::ask(scene.router, "192.168.1.1", &format!("{user}shop")) == [web.address()]);
     until!(!web.resolve("printer.local").is_empty());
+    let _server = web.netns.enter(|| TcpListener::bind("[::]:8080").unwrap()).unwrap();
+    until!(scene.trunkline(&format!("explain {user}web.local:8080")).is_ok());
     until!(scene.trunkline("check").is_ok_and(|report| report.contains(".local")));
     Ok(())
 }

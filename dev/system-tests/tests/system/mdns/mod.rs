@@ -1,6 +1,7 @@
 //! Tests `.local` names with real clients and responders. `matrix::` covers the other runtimes.
 
 mod conflicts;
+mod explain;
 
 use std::net::IpAddr;
 use std::time::Duration;

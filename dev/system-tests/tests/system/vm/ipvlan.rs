@@ -345,6 +345,9 @@ fn local_names_resolve_on_the_lan_the_host_and_in_containers() {
     for (client, address) in [(&router, "192.168.1.1"), (&host, "192.168.1.250")] {
         until!(mdns::ask(client, address, "web") == [Ipv4Addr::new(192, 168, 1, 20)]);
     }
+    // The host cannot reach the container, but a simulated request does.
+    let explained = fixture.cli("explain http://web.local");
+    assert!(explained.stdout.contains("Nothing listens on TCP port 80 in web"), "{explained}");
     until!(fixture.cli("exec web getent -s dns ahostsv4 web.local").success());
     until!(fixture.ok("endpoint ls --format json").contains("web.local"));
     assert!(unwrapped(&fixture.ok("check")).contains(".local name (1)"));

@@ -1,0 +1,273 @@
+//! Finds out why nothing on the LAN answers for a `.local` name or for an address.
+
+use std::net::IpAddr;
+
+use model::mdns::SUFFIX;
+use model::view::{EndpointView, Finding, KeptAddress, NetworkView};
+use model::{FindingCode, Subject};
+
+use super::names::{self, Announcement};
+use crate::case::Case;
+use crate::containers::{self, Found};
+use crate::runtime::{NetworkMode, Selector};
+use crate::url::Url;
+use crate::{Cause, Place, Status, Step, StepKind, diagnose};
+
+pub(super) const LIST_URLS: &str = "To list the services and their URLs, run `trunkline status`";
+
+/// Explains a name without an answer. `was_asked` is whether a query could be sent.
+pub(super) fn explain(case: &Case<'_>, label: &str, was_asked: bool) -> Announcement {
+    let name = format!("{label}{SUFFIX}");
+    let this = &case.inventory.this;
+    let findings = case.observer.findings();
+
+    let wanting = super::endpoints(case).filter(|endpoint| names::asks_for(endpoint, label));
+    if let Some(endpoint) = wanting.max_by_key(|endpoint| (names::holds(endpoint, label), endpoint.host == *this))
+        && let Some(network) = case.inventory.network(&endpoint.network_id)
+    {
+        if let Some(step) = known_obstacle(case, &name, network, endpoint, &findings) {
+            return Announcement::Broken(step);
+        }
+        if was_asked || !names::holds(endpoint, label) {
+            return Announcement::Broken(unanswered(case, label, endpoint));
+        }
+        let summary = format!("{} holds {name}, but no query for it could be sent", endpoint.name);
+        let step = Step::ok(StepKind::Dns, Place::default(), summary).with_status(Status::Unknown);
+        return Announcement::Found(endpoint.ips().collect(), step);
+    }
+
+    let symptom = format!("Nothing on the LAN answers for {name}");
+    let mut matches = containers::on_host(case, this, Selector::Label(label.to_owned()));
+    matches.sort_by_key(|found| (!found.container.has_name(label), !is_service(case, found)));
+    if let Some(found) = matches.first() {
+        return Announcement::Broken(of_container(case, &name, found, &findings).note(symptom));
+    }
+    if let Some(container) = kept(case).filter_map(|kept| kept.name.as_ref()).find(|name| has_part(name, label)) {
+        return Announcement::Broken(removed(case, container).note(symptom));
+    }
+    Announcement::Unknown(unknown(case, label, symptom))
+}
+
+fn not_announced(summary: String) -> Step {
+    Step::failed(StepKind::Dns, Cause::NameNotAnnounced, Place::default(), summary)
+}
+
+/// Returns the step for a problem that this host already knows.
+fn of_finding(case: &Case<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
+    let summary = format!("{summary}: {}", finding.problem);
+    let mut fix = finding.hint.clone().unwrap_or_else(|| "run `trunkline check`".into());
+    if let Some(first) = fix.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    Step::failed(StepKind::Host, cause, case.place(&case.this_host()), summary).with_fix(fix)
+}
+
+/// Reports a setting or a finding that keeps the DNS server from announcing `endpoint`.
+fn known_obstacle(
+    case: &Case<'_>,
+    name: &str,
+    network: &NetworkView,
+    endpoint: &EndpointView,
+    findings: &[Finding],
+) -> Option<Step> {
+    let summary = format!("{name} is not announced");
+    if network.internal {
+        let step = not_announced(format!("{summary}, because network {} is internal", network.name));
+        return Some(step.with_fix(format!("Connect {} to a network that is not internal", endpoint.name)));
+    }
+    if !network.settings.mdns {
+        let step = not_announced(format!("{summary}, because network {} has multicast DNS turned off", network.name));
+        return Some(step.with_fix(case.set_option(&network.name, "mdns", "true")));
+    }
+    if endpoint.host != case.inventory.this {
+        return diagnose::failed_host(case, &case.inventory.pinned_container(endpoint));
+    }
+
+    for finding in findings {
+        let is_related = [&network.name, &network.parent, &endpoint.name].contains(&&finding.name);
+        let cause = match finding.code {
+            FindingCode::ParentMissing | FindingCode::InterfaceMissing if is_related => Cause::InterfaceMissing,
+            FindingCode::ParentDown if is_related => Cause::InterfaceDown,
+            FindingCode::ParentNoCarrier if is_related => Cause::NoCarrier,
+            FindingCode::DnsNotRunning => Cause::DnsServerFailed,
+            _ => continue,
+        };
+        return Some(of_finding(case, cause, &summary, finding));
+    }
+    None
+}
+
+/// Reports that the DNS server is silent about a name of a running container.
+fn unanswered(case: &Case<'_>, label: &str, endpoint: &EndpointView) -> Step {
+    let container = &endpoint.name;
+    let host = case.inventory.host_name(&endpoint.host);
+    if endpoint.host != case.inventory.this {
+        let step = not_announced(format!("Nothing on this host's LAN answers for {label}{SUFFIX}"));
+        return step.note(format!("{container} runs on {host}")).with_fix(format!("Repeat the command on {host}"));
+    }
+    if is_host_name(case, label) || (!endpoint.mdns_names.is_empty() && !names::holds(endpoint, label)) {
+        let step = not_announced(format!("{container} does not hold the name {label}{SUFFIX}"));
+        let step = step.note("The names of the host, of devices and of earlier services take precedence");
+        return step.with_fix(other_name(endpoint));
+    }
+    // A container in a crash loop does not run long enough to get its name.
+    if let Some(found) = containers::details(case, &case.inventory.pinned_container(endpoint))
+        && let Some(step) = found.stopped(case)
+    {
+        return step;
+    }
+
+    let site = case.this_host();
+    let summary = format!("Trunkline's DNS server does not answer for {label}{SUFFIX}, although {container} is running");
+    let restart = case.observer.installation().restart_command("trunkline-dns");
+    Step::failed(StepKind::Dns, Cause::DnsServerFailed, case.place(&site), summary)
+        .with_fix(case.run_in(&site, "", &restart))
+}
+
+fn is_host_name(case: &Case<'_>, label: &str) -> bool {
+    let host = case.inventory.host_name(&case.inventory.this);
+    host.split('.').next().is_some_and(|first| first.eq_ignore_ascii_case(label))
+}
+
+/// Returns the fix for a container whose name belongs to something else.
+pub(super) fn other_name(endpoint: &EndpointView) -> String {
+    let name = &endpoint.name;
+    let rename = "a hostname or a network alias of its own";
+    match names::url_of(endpoint) {
+        Some(url) => format!("Open {url} to reach {name}, or give it {rename}"),
+        None => format!("Give {name} {rename}"),
+    }
+}
+
+/// Returns whether a container is meant to be reached, unlike the database of its project.
+fn is_service(case: &Case<'_>, found: &Found) -> bool {
+    !found.container.published.is_empty() || lan_of(case, found).is_some()
+}
+
+/// Returns the LAN to which the runtime has connected a container.
+fn lan_of<'a>(case: &Case<'a>, found: &Found) -> Option<&'a NetworkView> {
+    super::networks(case).find(|network| found.container.networks.contains(&network.name))
+}
+
+/// Explains why a container that the runtime knows by a similar name does not have `name`.
+fn of_container(case: &Case<'_>, name: &str, found: &Found, findings: &[Finding]) -> Step {
+    let container = &found.container.name;
+    if let Some(step) = found.obstacle(case) {
+        let network = lan_of(case, found).map(|network| &network.name);
+        let pruned = findings.iter().find(|it| it.code == FindingCode::DockerNetworkMissing && Some(&it.name) == network);
+        return match pruned {
+            Some(finding) => {
+                let summary = format!("{container} needs network {}", finding.name);
+                of_finding(case, Cause::ContainerStopped, &summary, finding)
+            }
+            None => step,
+        };
+    }
+
+    if endpoint_of(case, found).is_some() {
+        return not_announced(format!("{container} is on the LAN, but not as {name}")).with_fix(way_to(case, found));
+    }
+
+    let summary = format!("{container} is running, but has no address on the LAN");
+    let is_own = |finding: &&Finding| finding.object == Subject::Endpoint && finding.name == *container;
+    if let Some(finding) = findings.iter().find(is_own) {
+        return of_finding(case, Cause::NotExposed, &summary, finding);
+    }
+
+    let mut step = Step::failed(StepKind::Address, Cause::NotExposed, found.place(case), summary);
+    for network in super::networks(case).map(|network| &network.name) {
+        let private = format!("{}_{network}", found.container.project.as_deref().unwrap_or_default());
+        if found.container.networks.contains(&private) {
+            step = step.note(format!("It is on {private}, a bridge that Compose has created in place of {network}"));
+            return step.with_fix(format!(
+                "Add \"external: true\" to the network {network} in its Compose file. Then, in that folder, run \
+                 `{} compose up -d`",
+                found.container.runtime
+            ));
+        }
+    }
+    step.with_fix(way_to(case, found))
+}
+
+fn endpoint_of<'a>(case: &Case<'a>, found: &Found) -> Option<&'a EndpointView> {
+    let on_lan = found.side(case).endpoints.into_iter().filter(|it| !case.inventory.is_overlay(&it.network_id));
+    on_lan.max_by_key(|endpoint| endpoint.name == found.container.name)
+}
+
+/// Returns the advice on how to reach a running container from the LAN.
+pub(super) fn way_to(case: &Case<'_>, found: &Found) -> String {
+    let name = &found.container.name;
+    if let Some(url) = endpoint_of(case, found).and_then(names::url_of) {
+        return format!("Open {url} instead");
+    }
+
+    if found.container.mode == NetworkMode::Host {
+        format!("{name} uses the host's network, so use the host's address with the service's port")
+    } else if lan_of(case, found).is_some() {
+        found.run(case, "restart")
+    } else if super::networks(case).next().is_none() {
+        format!("Run `trunkline setup && trunkline expose {name}`")
+    } else {
+        format!("Run `trunkline expose {name}`")
+    }
+}
+
+/// Returns the addresses of the containers that have left a LAN.
+fn kept<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a KeptAddress> + use<'a> {
+    let all = super::networks(case).flat_map(|it| it.kept_addresses.iter().chain(&it.remembered_addresses));
+    all.filter(|kept| kept.host.is_none())
+}
+
+/// Returns whether `label` is a container's name, or the project or service in a name such as `media-jellyfin-1`.
+fn has_part(container: &str, label: &str) -> bool {
+    format!("-{container}-").contains(&format!("-{label}-"))
+}
+
+/// Reports a container that had an address on the LAN, and has stopped or been removed.
+fn removed(case: &Case<'_>, name: &str) -> Step {
+    let existing = containers::on_host(case, &case.inventory.this, Selector::Name(name.to_owned()));
+    if let Some(found) = existing.first() {
+        return of_container(case, "before", found, &[]);
+    }
+
+    let place = case.place(&case.this_host());
+    let step = Step::failed(StepKind::Process, Cause::ContainerStopped, place, format!("{name} is no longer running"));
+    match case.silent_runtime.take() {
+        Some(silence) => step.note(silence).with_fix("Restart the container runtime"),
+        None => step.with_fix("Start it again. In the folder of a Compose project, run `docker compose up -d`"),
+    }
+}
+
+/// Reports the container that last had `address`.
+pub(crate) fn former_owner(case: &Case<'_>, address: IpAddr) -> Option<Step> {
+    let name = kept(case).find(|kept| kept.address == address)?.name.as_ref()?;
+    Some(removed(case, name))
+}
+
+/// Reports a name that no container has.
+fn unknown(case: &Case<'_>, label: &str, symptom: String) -> Step {
+    let step = Step::failed(StepKind::Dns, Cause::DnsNameNotFound, Place::default(), symptom);
+    if let Some(silence) = case.silent_runtime.take() {
+        let step = step.note(format!("A container may have that name, but {silence}"));
+        return step.with_fix("Restart the container runtime");
+    }
+    if super::networks(case).next().is_none() {
+        let step = not_announced(format!("This host has no network on a LAN on which to find {label}{SUFFIX}"));
+        return step.with_fix("Run `trunkline setup`");
+    }
+    if is_host_name(case, label) {
+        let step = step.note("That is the name of this host, and Trunkline announces only containers");
+        return step.with_fix("Use the host's address, or install Avahi on it");
+    }
+
+    let step = step.note("No container on this host has that name");
+    let held = super::endpoints(case).flat_map(|endpoint| &endpoint.mdns_names);
+    let Some(nearest) = model::option::nearest(label, held.filter_map(|name| name.strip_suffix(SUFFIX))) else {
+        return step.with_fix(LIST_URLS);
+    };
+    let host = format!("{nearest}{SUFFIX}");
+    match &case.url {
+        Some(url) => step.with_fix(format!("Open {} instead", Url { host, ..url.clone() })),
+        None => step.with_fix(format!("Use {host} instead")),
+    }
+}

@@ -1,0 +1,223 @@
+//! Tests a path as a device on the LAN would use it, although Trunkline cannot send from one.
+//!
+//! A container gets a simulated request through its parent interface, which needs no host access and passes the same
+//! port mappings, filters and policies as a real one. For any other destination, this host is the device.
+
+mod missing;
+pub(crate) mod names;
+pub(crate) mod ports;
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use ipnet::IpNet;
+pub(crate) use missing::former_owner;
+use model::view::{EndpointView, NetworkView};
+use model::{DriverKind, Family};
+
+use crate::case::Case;
+use crate::inventory::Side;
+use crate::observation::Route;
+use crate::path::{Path, Tested};
+use crate::{Cause, Direction, Place, Status, Step, StepKind, containers, step};
+
+/// The source's name in reports.
+pub(crate) const DEVICE: &str = "LAN device";
+
+/// The interface identifier of the simulated IPv6 client. Neither SLAAC nor a person would choose it.
+const CLIENT_ID: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0x7472, 0x756e, 0x6b6c, 0x696e);
+
+/// Returns the networks that devices on a LAN can reach.
+pub(crate) fn networks<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NetworkView> + use<'a> {
+    case.inventory.networks.iter().filter(|network| network.driver != DriverKind::Overlay)
+}
+
+pub(crate) fn endpoints<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a EndpointView> + use<'a> {
+    networks(case).flat_map(|network| &network.endpoints)
+}
+
+/// Returns the endpoint through which `side` has `address` on a LAN.
+pub(crate) fn endpoint_at<'a>(case: &Case<'_>, side: &Side<'a>, address: IpAddr) -> Option<&'a EndpointView> {
+    let endpoint = side.endpoints.iter().copied().find(|endpoint| endpoint.ips().any(|own| own == address))?;
+    if case.inventory.is_overlay(&endpoint.network_id) { None } else { Some(endpoint) }
+}
+
+/// Returns whether `address` is that of the simulated client, for which nothing else answers.
+pub(crate) fn is_simulated(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.segments()[4..] == CLIENT_ID.segments()[4..])
+}
+
+/// Tests `path`, whose source is any device on the LAN.
+pub(crate) fn test<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
+    let to = path.to.ip();
+    if let Some(endpoint) = endpoint_at(case, &path.destination, to) {
+        return simulate(case, path, endpoint).unwrap_or_else(|| from_host(case, path));
+    }
+
+    let is_internal = path.destination.is_container() && case.inventory.host_with(to).is_none();
+    let is_published = case.route_to(&case.this_host(), to) == Some(Route::Local);
+    if to.is_loopback() || (is_internal && !is_published && !is_in_subnets(case, to)) {
+        return Tested { steps: vec![internal(case, path)], verified: false };
+    }
+
+    let mut tested = from_host(case, path);
+    if path.destination.site.is_none()
+        && let Some(step) = tested.steps.iter_mut().find(|step| step.status == Status::Failed)
+    {
+        *step = stray(case, to, step.clone());
+    }
+    tested
+}
+
+/// Returns the subnet of `to`, and an address in it to which the container can reply.
+///
+/// An IPv4 subnet has no address that is sure to be free, so the router stands for its devices.
+fn client(endpoint: &EndpointView, to: IpAddr) -> Option<(IpNet, IpAddr)> {
+    let own = endpoint.addresses.iter().find(|own| own.addr() == to);
+    let subnet = own.copied().or(IpNet::new(to, plan::ADVERTISED_PREFIX_LEN).ok())?.trunc();
+    if let IpNet::V6(prefix) = subnet
+        && prefix.prefix_len() <= plan::ADVERTISED_PREFIX_LEN
+    {
+        return Some((subnet, (prefix.addr() | CLIENT_ID).into()));
+    }
+
+    Some((subnet, routers(endpoint).find(|address| subnet.contains(address) && *address != to)?))
+}
+
+/// Returns the endpoint's gateways and its DHCP server.
+pub(crate) fn routers(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> {
+    let leased = endpoint.lease.iter().flat_map(|lease| lease.gateway.into_iter().chain([lease.server]));
+    leased.map(IpAddr::V4).chain(endpoint.gateways.iter().copied())
+}
+
+fn simulate<'a>(case: &'a Case<'a>, path: &Path<'a>, endpoint: &EndpointView) -> Option<Tested> {
+    let (subnet, from) = client(endpoint, path.to.ip())?;
+    let mut steps = Path { from: Some(from), ..path.clone() }.test(case).steps;
+    if steps.is_empty() {
+        return None;
+    }
+
+    for step in steps.iter_mut().filter(|step| step.status == Status::Failed) {
+        *step = for_all_devices(step.clone(), from, subnet);
+    }
+    let summary = format!("A request from {from} is simulated on network {}", endpoint.network);
+    steps.insert(0, Step::ok(StepKind::Switch, Place::default(), summary));
+    let verified = steps.iter().all(|step| step.status != Status::Failed);
+    Some(Tested { steps, verified })
+}
+
+/// Adapts a failure of the client `from` to the `subnet` that it stands for.
+fn for_all_devices(step: Step, from: IpAddr, subnet: IpNet) -> Step {
+    match step.cause {
+        Some(Cause::NeighborUnreachable) if step.direction == Direction::Reply => {
+            let summary = format!("The request arrives, but the reply cannot be tested: {}", step.summary);
+            let step = Step { summary, cause: Some(Cause::GatewayUnreachable), status: Status::Unknown, ..step };
+            step.with_fix("Check the router, and the host's connection to the switch")
+        }
+        Some(Cause::FirewallDrop | Cause::PolicyDrop) => {
+            let address = from.to_string();
+            let all = subnet.to_string();
+            let words = step.fix.iter().flat_map(|fix| fix.split(' '));
+            let fix: Vec<&str> = words.map(|word| if word == address { all.as_str() } else { word }).collect();
+            let note = format!("{from} stands for {subnet}. To test one device, give its address as the source");
+            Step { fix: Some(fix.join(" ")), ..step }.note(note)
+        }
+        _ => step,
+    }
+}
+
+/// Sends the probe from this host, which proves less if the destination is on it.
+fn from_host<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
+    let source = case.inventory.host(&case.inventory.this);
+    let host = source.name.clone();
+    let mut substitute = Path { source, ..path.clone() };
+    let mut tested = substitute.test(case);
+    path.destination = substitute.destination;
+
+    let is_here = path.destination.site.as_ref().is_some_and(|site| site.host == case.inventory.this);
+    let summary = if tested.steps.iter().any(|step| step.cause == Some(Cause::Isolated)) {
+        tested = Tested::default();
+        format!("A request from the LAN cannot be simulated, and {host} is isolated from {}", path.destination.name)
+    } else if is_here && tested.verified {
+        format!("{host} itself reaches {}, but a firewall may treat other devices differently", path.to)
+    } else {
+        return tested;
+    };
+    let step = Step::failed(StepKind::Switch, Cause::NotInspected, Place::default(), summary);
+    let fix = format!("If it fails on another device, check the firewall of {host}");
+    tested.steps.push(step.with_status(Status::Unknown).with_direction(Direction::Reply).with_fix(fix));
+    tested
+}
+
+/// Returns the LAN's known subnets in the family of `address`.
+fn subnets(case: &Case<'_>, address: IpAddr) -> Vec<IpNet> {
+    let configured = networks(case).flat_map(|network| &network.subnets).map(|used| used.subnet.prefix);
+    let assigned = endpoints(case).flat_map(|endpoint| endpoint.addresses.iter().chain(&endpoint.advertised));
+    let mut all: Vec<IpNet> = configured.chain(assigned.map(IpNet::trunc)).collect();
+    all.retain(|subnet| Family::of(subnet.addr()) == Family::of(address));
+    IpNet::aggregate(&all)
+}
+
+fn is_in_subnets(case: &Case<'_>, address: IpAddr) -> bool {
+    subnets(case, address).iter().any(|subnet| subnet.contains(&address))
+}
+
+/// Reports an address that means something only on its host or in its overlay.
+fn internal(case: &Case<'_>, path: &Path<'_>) -> Step {
+    let to = path.to.ip();
+    let side = &path.destination;
+    let summary = format!("{to} is not in the LAN's subnet, so other devices cannot reach it");
+    let step = Step::failed(StepKind::Address, Cause::OutsideLan, Place::default(), summary);
+    if to.is_loopback() {
+        return step.note("On each device, it is that device itself").with_fix(missing::LIST_URLS);
+    }
+
+    let fix = match containers::details(case, side) {
+        Some(found) => missing::way_to(case, &found),
+        None => format!("Connect {} to a network on the LAN, or publish its port", side.name),
+    };
+    step.note(format!("It is the address of {} on a bridge or an overlay", side.name)).with_fix(fix)
+}
+
+/// Completes the `symptom` of an address that no container or host has, which may be out of date.
+fn stray(case: &Case<'_>, to: IpAddr, symptom: Step) -> Step {
+    use Cause::{GatewayUnreachable, IcmpError, NeighborUnreachable, NoRoute, PacketLost};
+
+    if symptom.cause == Some(NeighborUnreachable) && let Some(step) = former_owner(case, to) {
+        return step.note(symptom.summary);
+    }
+
+    let known = subnets(case, to);
+    let is_silent = matches!(symptom.cause, Some(GatewayUnreachable | IcmpError | NoRoute | PacketLost));
+    let is_private = match to {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
+    };
+    let step = if is_silent && is_private && !known.is_empty() && !is_in_subnets(case, to) {
+        let summary = format!("{to} is not in the LAN's subnet {}, and does not respond", step::list(known));
+        Step::failed(StepKind::Address, Cause::OutsideLan, Place::default(), summary).note(symptom.summary)
+    } else if symptom.cause == Some(NeighborUnreachable) {
+        symptom.note("No container has this address")
+    } else {
+        return symptom;
+    };
+
+    let name = case.url.as_ref().map(|url| url.host.as_str()).filter(|host| host.parse::<IpAddr>().is_err());
+    step.with_fix(match (name, name.and_then(|name| names::url_of_namesake(case, name))) {
+        (Some(name), Some(url)) => format!("Open {url} instead, or correct the DNS record of {name}"),
+        (Some(name), None) => format!("Correct the DNS record of {name}, or check that the device is running"),
+        _ => format!("Check the address, and that its device is running. {}", missing::LIST_URLS),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn firewall_exception_admits_the_whole_lan() {
+        let step = Step::failed(StepKind::Firewall, Cause::FirewallDrop, Place::default(), "");
+        let step = step.with_fix("Run `iptables -I INPUT -s 10.0.0.1 -d 10.0.0.12 -j ACCEPT`");
+        let step = for_all_devices(step, [10, 0, 0, 1].into(), "10.0.0.0/24".parse().unwrap());
+        assert_eq!(step.fix.unwrap(), "Run `iptables -I INPUT -s 10.0.0.0/24 -d 10.0.0.12 -j ACCEPT`");
+    }
+}

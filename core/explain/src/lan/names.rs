@@ -1,0 +1,156 @@
+//! Resolves a `.local` name with multicast DNS, and compares the answer with the containers that ask for the name.
+
+use std::net::IpAddr;
+
+use model::mdns::{self, SUFFIX};
+use model::view::EndpointView;
+
+use super::missing;
+use crate::case::Case;
+use crate::destination::validate;
+use crate::inventory::Site;
+use crate::observation::Space;
+use crate::query::{Action, Answer};
+use crate::runtime::Selector;
+use crate::{Cause, Place, Status, Step, StepKind, containers, step};
+
+/// The most networks on which to ask.
+const MAX_NETWORKS: usize = 4;
+
+pub(crate) enum Announcement {
+    /// The name has these addresses, of which there is at least one.
+    Found(Vec<IpAddr>, Step),
+    /// A container should have the name, and the step says why it does not.
+    Broken(Step),
+    /// Nothing is known about the name, so a unicast server may have it.
+    Unknown(Step),
+}
+
+/// Returns the label of a name that clients resolve with multicast DNS.
+pub(crate) fn label(name: &str) -> Option<String> {
+    let name = name.to_ascii_lowercase();
+    let label = name.trim_end_matches('.').strip_suffix(SUFFIX)?;
+    if label.is_empty() || label.contains('.') { None } else { Some(label.to_owned()) }
+}
+
+pub(crate) fn resolve(case: &Case<'_>, label: &str) -> Announcement {
+    let answer = ask(case, label);
+    let addresses = answer.clone().unwrap_or_default();
+    if addresses.is_empty() {
+        return missing::explain(case, label, answer.is_some());
+    }
+
+    let summary = format!("{label}{SUFFIX} is {} according to multicast DNS", step::list(&addresses));
+    let step = Step::ok(StepKind::Dns, Place::default(), summary);
+    match conflict(case, label, &addresses) {
+        Some(conflict) if conflict.status == Status::Failed => Announcement::Broken(conflict.note(step.summary)),
+        Some(conflict) => Announcement::Found(addresses, conflict.note(step.summary)),
+        None => Announcement::Found(addresses, step),
+    }
+}
+
+/// Queries each LAN. Returns `None` if no query could be sent.
+///
+/// A container's interface reaches the DNS server as a device does. Only the parent reaches the host's own responder.
+fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
+    let this = &case.inventory.this;
+    let mut networks: Vec<_> = super::networks(case).collect();
+    networks.sort_by_key(|network| !network.endpoints.iter().any(|endpoint| asks_for(endpoint, label)));
+
+    let mut senders = Vec::new();
+    for network in networks.into_iter().take(MAX_NETWORKS) {
+        let mut local = network.endpoints.iter().filter(|endpoint| endpoint.host == *this);
+        if let Some(endpoint) = local.find(|it| it.policy.is_none() && !network.settings.guards(&it.container))
+            && let Some(link) = &endpoint.link
+        {
+            senders.push((Site { host: this.clone(), space: Space::Container(endpoint.id.clone()) }, link.clone()));
+        }
+        senders.push((case.this_host(), network.parent.clone()));
+    }
+    senders.dedup();
+
+    let mut result = None;
+    for (site, interface) in senders {
+        let query = Action::MulticastDns { interface, label: label.to_owned() };
+        let Some(Answer::Addresses(mut addresses)) = case.act(&site, query) else { continue };
+        addresses.retain(|address| validate(*address, None).is_ok());
+        if !addresses.is_empty() {
+            return Some(addresses);
+        }
+        result = Some(addresses);
+    }
+    result
+}
+
+pub(super) fn holds(endpoint: &EndpointView, label: &str) -> bool {
+    endpoint.mdns_names.iter().any(|name| name.strip_suffix(SUFFIX) == Some(label))
+}
+
+/// Returns whether `label` is one of the endpoint's names, whether or not it is announced.
+pub(super) fn asks_for(endpoint: &EndpointView, label: &str) -> bool {
+    let hostname = endpoint.container.hostname.as_ref().map(model::Name::as_str);
+    let mut names = endpoint.aliases.iter().chain([&endpoint.name]).map(String::as_str).chain(hostname);
+    holds(endpoint, label)
+        || (!endpoint.labels.is_one_off() && names.any(|name| mdns::label_of(name).as_deref() == Some(label)))
+}
+
+/// Returns the URL of the service that has the first label of `name`.
+pub(crate) fn url_of_namesake(case: &Case<'_>, name: &str) -> Option<String> {
+    let label = name.split('.').next()?;
+    super::endpoints(case).find(|endpoint| holds(endpoint, label)).and_then(url_of)
+}
+
+/// Returns the endpoint's URL, assuming port 80 if it declares no web port.
+pub(crate) fn url_of(endpoint: &EndpointView) -> Option<String> {
+    let host = endpoint.mdns_names.first().cloned().or(endpoint.ips().next().map(|address| address.to_string()))?;
+    Some(crate::url::Url::of(&host, crate::url::HTTP_PORT).to_string())
+}
+
+/// Reports a container that the user may mean, although the name leads to `addresses`.
+fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> {
+    let has_answered = |endpoint: &&EndpointView| endpoint.ips().any(|own| addresses.contains(&own));
+    let holder = super::endpoints(case).find(has_answered);
+    let owner = match holder {
+        Some(endpoint) => format!("container {}", endpoint.name),
+        None => format!("the device at {}", addresses.first()?),
+    };
+    let taken = |loser: &str| {
+        let summary = format!("{label}{SUFFIX} leads to {owner}, not to {loser}");
+        Step::failed(StepKind::Dns, Cause::NameConflict, Place::default(), summary)
+    };
+
+    let local = || super::endpoints(case).filter(|endpoint| endpoint.host == case.inventory.this);
+    if let Some(own) = local().find(|endpoint| holds(endpoint, label))
+        && let Some(rival) = addresses.iter().find_map(|address| rival(case, label, own, *address))
+    {
+        let summary = format!("Both {} and {rival} answer for {label}{SUFFIX}", own.name);
+        let step = Step::failed(StepKind::Dns, Cause::NameConflict, Place::default(), summary);
+        return Some(step.with_fix(format!("Give the mDNS responder of {rival} another name")));
+    }
+
+    let mut losers = local().filter(|it| asks_for(it, label) && !holds(it, label) && !has_answered(it));
+    if let Some(loser) = losers.next() {
+        let step = taken(&loser.name).with_fix(missing::other_name(loser));
+        // The URL does open a service, which may well be the intended one.
+        return Some(if holder.is_some() { step.with_status(Status::Warning) } else { step });
+    }
+
+    // The name of a stopped container passes to the next one that asks for it.
+    let project = holder.and_then(|endpoint| endpoint.labels.project());
+    let named = containers::on_host(case, &case.inventory.this, Selector::Name(label.to_owned()));
+    let stopped = named.iter().find(|found| !found.is_running() && found.container.project.as_deref() != project)?;
+    let reason = stopped.stopped(case)?.summary;
+    let fix = format!("If you mean {}, give it a name of its own, and start it", stopped.container.name);
+    Some(taken(&stopped.container.name).with_status(Status::Warning).note(reason).with_fix(fix))
+}
+
+/// Describes the owner of `address`, unless it shares the name `label` with its `holder` as a replica.
+fn rival(case: &Case<'_>, label: &str, holder: &EndpointView, address: IpAddr) -> Option<String> {
+    if let Some(other) = super::endpoints(case).find(|endpoint| endpoint.ips().any(|own| own == address)) {
+        return if asks_for(other, label) { None } else { Some(format!("container {}", other.name)) };
+    }
+
+    // A responder in the container can know more IPv6 addresses than the records do.
+    let is_neighbor = address.is_ipv4() && holder.addresses.iter().any(|own| own.contains(&address));
+    (is_neighbor && !holder.floating_ips.contains(&address)).then(|| format!("the device at {address}"))
+}

@@ -1,0 +1,118 @@
+//! The ports that Trunkline maps and closes on a container's LAN addresses.
+
+use model::view::EndpointView;
+use model::{PortMap, PortProtocol};
+
+use crate::case::Case;
+use crate::containers::{self, Found, ports::Closed};
+use crate::diagnose::Leg;
+use crate::inventory::Side;
+use crate::runtime::Selector;
+use crate::url::{HTTP_PORT, HTTPS_PORT, Url};
+use crate::{Cause, Direction, Step, StepKind};
+
+/// Returns the step for the port mapping that a request has passed, if it arrived.
+pub(crate) fn mapping(leg: &Leg<'_>) -> Option<Step> {
+    let hop = leg.trail.last().filter(|hop| !hop.seen.outgoing && Some(hop.at.site) == leg.to.site.as_ref())?;
+    let asked = hop.seen.destination;
+    let port = leg.case.inventory.socket_behind(leg.to, leg.flow.protocol, asked).port();
+    if leg.direction != Direction::Request || port == asked.port() {
+        return None;
+    }
+    let summary = format!("Port {} is forwarded to port {port} of {}", asked.port(), leg.to.name);
+    Some(Step::ok(StepKind::Nat, leg.case.place(hop.at.site), summary))
+}
+
+/// Describes a request that one of Trunkline's rules stops because its port is not meant for the LAN.
+pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
+    let case = leg.case;
+    let site = leg.to.site.as_ref()?;
+    let endpoint = super::endpoint_at(case, leg.to, leg.flow.destination.ip())?;
+    let protocol = leg.flow.protocol.with_ports()?;
+    let state = leg.round.states.get(site)?;
+    let block = state.blocks.iter().find(|block| block.location.contains("trunkline-ports-"))?;
+    if block.packet?.1 != Direction::Request || leg.direction != Direction::Request {
+        return None;
+    }
+
+    let name = &leg.to.name;
+    let port = case.inventory.socket_behind(leg.to, leg.flow.protocol, leg.flow.destination).port();
+    let fail = |reason: &str| {
+        let summary = format!("Port {port} of {name} is closed {reason}");
+        Step::failed(StepKind::Firewall, Cause::PortClosed, case.place(site), summary)
+    };
+    let suffix = if protocol == PortProtocol::Udp { "/udp" } else { "" };
+    let publish = format!("To open it, publish it as \"{port}:{port}{suffix}\", and recreate {name}");
+    if block.location.contains("from_internet") {
+        return Some(fail("to other networks over IPv6, because it is not published").with_fix(publish));
+    }
+
+    let published = containers::details(case, leg.to).map(|found| found.container.published).unwrap_or_default();
+    let own = published.iter().find(|ports| ports.protocol == protocol && ports.endpoint_ports().contains(&port));
+    if let Some(address) = own.and_then(|ports| ports.address) {
+        return Some(fail(&format!("on the LAN, because it is published only on {address}")).with_fix(publish));
+    }
+
+    let open: Vec<u16> = state.listeners.iter().map(|own| own.port()).collect();
+    let step = fail("on the LAN, because it is not published there");
+    match case.url.as_ref().and_then(|url| working_url(url, endpoint, &open)) {
+        Some(url) if own.is_some() || !open.contains(&port) => Some(step.with_fix(format!("Open {url} instead"))),
+        _ => Some(step.with_fix(publish)),
+    }
+}
+
+/// Returns `url` with a port that leads to one of the `open` ones.
+fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> {
+    let map = PortMap::new(&endpoint.published);
+    let mut ports = [HTTP_PORT, HTTPS_PORT].into_iter().filter(|port| *port != url.port);
+    let port = ports.find(|port| open.contains(&map.target(PortProtocol::Tcp, *port)))?;
+    Some(Url::of(&url.host, port))
+}
+
+/// Returns the fix for a URL whose port leads to no listener, if the container listens on another.
+pub(crate) fn fix_for_url(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<String> {
+    let url = case.url.as_ref()?;
+    let endpoint = side.endpoint().filter(|endpoint| !case.inventory.is_overlay(&endpoint.network_id))?;
+    if let Some(other) = working_url(url, endpoint, &closed.open) {
+        return Some(format!("Open {other} instead"));
+    }
+
+    let name = &side.name;
+    let port = *closed.open.first()?;
+    let other = Url::of(&url.host, port);
+    if closed.is_forwarded {
+        let correct = format!("{} with {port} in the ports or labels of {name}, and recreate it", closed.port);
+        if port == url.port {
+            return Some(format!("Replace {correct}"));
+        }
+        return Some(format!("Open {other} instead, or replace {correct}"));
+    }
+    if url.port == HTTP_PORT && !other.is_https {
+        return Some(format!("Open {other} instead, or recreate {name} with the label trunkline.port={port}"));
+    }
+    Some(format!("Open {other} instead"))
+}
+
+/// Reports a container that should serve `port` in the network of `side`, but has stopped or was left behind by a
+/// restart.
+pub(crate) fn missing_sidecar(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<Step> {
+    let host = &side.site.as_ref()?.host;
+    let sidecars = containers::on_host(case, host, Selector::Sidecars(side.name.clone()));
+    let mut candidates = sidecars.iter().filter(|found| {
+        let exposed = &found.container.exposed;
+        exposed.is_empty() || exposed.contains(&(closed.protocol, closed.port))
+    });
+    candidates.find_map(|found| found.obstacle(case))
+}
+
+/// Returns the name and URL of a container among `all` that has `port` on the LAN, if a URL asks the host for it.
+pub(crate) fn moved_to_lan(case: &Case<'_>, all: &[Found], port: u16) -> Option<(String, Url)> {
+    let url = case.url.as_ref()?;
+    let endpoint = super::endpoints(case).find(|endpoint| {
+        let is_listed = all.iter().any(|found| found.container.name == endpoint.name);
+        let is_mapped = endpoint.published.iter().any(|ports| ports.endpoint_ports().contains(&port));
+        endpoint.host == case.inventory.this && endpoint.owner.is_some() && (is_listed || is_mapped)
+    })?;
+    let host = endpoint.mdns_names.first().cloned().or(endpoint.ips().next().map(|address| address.to_string()))?;
+    Some((endpoint.name.clone(), Url { host, ..url.clone() }))
+}

@@ -1,0 +1,85 @@
+//! The part of a URL that decides where a browser connects.
+
+use std::fmt;
+
+use crate::{Error, Protocol, Target};
+
+pub(crate) const HTTP_PORT: u16 = 80;
+pub(crate) const HTTPS_PORT: u16 = 443;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Url {
+    pub(crate) is_https: bool,
+    /// The name in lowercase, or the IP address.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// Whether the URL is for another page than `/`.
+    pub(crate) has_path: bool,
+}
+
+impl Url {
+    /// Parses an HTTP or HTTPS URL. Errors do not repeat it, because it can contain a password.
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        let (scheme, rest) = text.split_once("://").unwrap_or_default();
+        let is_https = scheme.eq_ignore_ascii_case("https");
+        if !is_https && !scheme.eq_ignore_ascii_case("http") {
+            let message = "invalid URL: the scheme must be http or https; hint: for other services, use NAME:PORT";
+            return Err(Error::Invalid(message.into()));
+        }
+
+        let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let target = Target::parse(authority.rsplit('@').next().unwrap_or_default())?;
+        let port = if target.protocol == Protocol::Icmp { default_port(is_https) } else { target.port };
+        Ok(Self { is_https, host: target.name.to_ascii_lowercase(), port, has_path: path.len() > 1 })
+    }
+
+    pub(crate) fn target(&self) -> Target {
+        Target { name: self.host.clone(), protocol: Protocol::Tcp, port: self.port }
+    }
+
+    /// Returns the URL for `port` of `host`, with the scheme that is usual for that port.
+    pub(crate) fn of(host: &str, port: u16) -> Self {
+        Self { is_https: port % 1000 == HTTPS_PORT, host: host.to_owned(), port, has_path: false }
+    }
+
+    /// Returns the value of the `Host` header.
+    pub(crate) fn authority(&self) -> String {
+        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        if self.has_default_port() { host } else { format!("{host}:{}", self.port) }
+    }
+
+    pub(crate) fn has_default_port(&self) -> bool {
+        self.port == default_port(self.is_https)
+    }
+}
+
+fn default_port(is_https: bool) -> u16 {
+    if is_https { HTTPS_PORT } else { HTTP_PORT }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.is_https { "https" } else { "http" }, self.authority())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_origin_is_kept() {
+        for (text, origin, port) in [
+            ("HTTP://Jellyfin.local/web/#/a:b@c", "http://jellyfin.local", 80),
+            ("https://me:secret@nas.lan?x=1", "https://nas.lan", 443),
+            ("https://10.0.0.1:80/udp", "https://10.0.0.1:80", 80),
+            ("http://[fd00::1]:8080/", "http://[fd00::1]:8080", 8080),
+        ] {
+            let url = Url::parse(text).unwrap();
+            assert_eq!((url.to_string().as_str(), url.port), (origin, port));
+        }
+        for text in ["http://", "smb://nas", "http://a:0", "http://a`b", "/login"] {
+            assert!(Url::parse(text).is_err(), "{text}");
+        }
+    }
+}
