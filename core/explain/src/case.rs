@@ -12,7 +12,7 @@ use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::round::Interface;
 use crate::url::Url;
-use crate::{Step, Place, Protocol};
+use crate::{Place, Protocol, Step};
 
 /// The source ports of probes: Linux's ephemeral range, within which egress NAT preserves a port.
 const MARKS: Range<u16> = 32_768..61_000;
@@ -39,7 +39,9 @@ impl<'a> Case<'a> {
         Self {
             inventory,
             observer,
- url: None, is_from_lan: false, redirect: RefCell::default(),
+            url: None,
+            is_from_lan: false,
+            redirect: RefCell::default(),
             uninspected: RefCell::default(),
             silent_runtime: RefCell::default(),
             remembered: RefCell::default(),

@@ -45,7 +45,7 @@ impl<'a> Search<'a, '_> {
     pub(crate) fn run(&self) -> Result<Destination<'a>, Error> {
         let Self { case, source, name, .. } = *self;
         let literal = if case.is_from_lan && name == "localhost" { "127.0.0.1" } else { name };
-if let Ok(address) = literal.parse::<IpAddr>() {
+        if let Ok(address) = literal.parse::<IpAddr>() {
             if self.only_dns {
                 return Err(Error::Invalid(format!("cannot resolve {address}: it is an address, not a name")));
             }
@@ -63,11 +63,15 @@ if let Ok(address) = literal.parse::<IpAddr>() {
             return self.by_dns(&[]);
         }
 
-        let named = match case.inventory.all_named(name, source) {
+        let mut named = match case.inventory.all_named(name, source) {
             // DNS decides what an ambiguous name means.
             Err(_) if self.only_dns => Vec::new(),
             named => named?,
         };
+        if source.is_container() {
+            // Exposing a container does not change how others find it.
+            named.retain(|side| side.endpoint().is_none_or(|endpoint| endpoint.exposed.is_none()));
+        }
         if !self.only_dns && !named.is_empty() {
             return self.by_records(&named);
         }
@@ -85,6 +89,11 @@ if let Ok(address) = literal.parse::<IpAddr>() {
                 Announcement::Unknown(step) if steps.iter().any(|it| it.cause == Some(Cause::DnsNameNotFound)) => {
                     Destination::Missing(vec![step])
                 }
+                Announcement::Found(addresses, step)
+                    if !lan::networks(case).any(|it| it.settings.mdns && source.is_on(&it.id)) =>
+                {
+                    Destination::Missing(vec![names::unheard(source, &addresses, step)])
+                }
                 _ => own,
             });
         }
@@ -99,6 +108,10 @@ if let Ok(address) = literal.parse::<IpAddr>() {
         };
         if source.site.is_some() {
             step = step.note(format!("Programs on {} need an mDNS client, such as libnss-mdns", source.name));
+        }
+        if source.name.parse().is_ok_and(|own| !lan::is_in_subnets(case, own)) {
+            // The router may have a reflector.
+            step = names::unheard(source, &addresses, step).with_status(Status::Warning);
         }
         if let Some(family) = self.family {
             addresses.retain(|address| Family::of(*address) == family);

@@ -207,6 +207,7 @@ impl<'a> Lookup<'a> {
         let inventory = self.case.inventory;
         let named = inventory
             .endpoints()
+            .filter(|endpoint| endpoint.exposed.is_none())
             .filter(|endpoint| endpoint.name == label || endpoint.aliases.iter().any(|alias| alias == label));
         let Some(endpoint) = named.max_by_key(|endpoint| self.source.is_on(&endpoint.network_id)) else {
             return step.with_fix("Check the spelling of the name. `trunkline endpoint ls` lists the containers");

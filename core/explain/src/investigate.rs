@@ -12,8 +12,8 @@ use crate::path::{Path, Tested};
 use crate::query::Observer;
 use crate::runtime::Selector;
 use crate::{
-    Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, multicast, processes, several, step,
-    verdict, Verdict, lan, web,
+    Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, Verdict, lan, multicast, processes,
+    several, step, verdict, web,
 };
 
 /// Tests whether the request's source can reach its destination, and explains the result.
@@ -37,7 +37,8 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     }
 
     // The usual advice would lead back to the first URL.
-    let fix = "Turn off the redirect or correct the base URL in the application, or make it serve and publish that port";
+    let fix =
+        "Turn off the redirect or correct the base URL in the application, or make it serve and publish that port";
     second.fix = Some(fix.into());
     second.summary = format!("{}. {}", step.summary, second.summary);
     second.steps.insert(0, Step::ok(step.kind, step.place, step.summary));
@@ -51,6 +52,7 @@ fn investigate<'a>(case: &'a Case<'a>, request: &Request) -> Result<Report, Erro
     };
     let name = target.name.as_str();
     let (source, from) = find_source(case, &request.source)?;
+    let source = without_exposed(case, source, from)?;
     let unresolved = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), target.port);
     let path = Path { source, destination: Side::outside(name), protocol: target.protocol, from, to: unresolved };
     let stop = |steps| Ok(verdict::report(case, &path, name, Tested { steps, verified: false }));
@@ -196,6 +198,21 @@ fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAd
     let hint = "use the name of a container or a host, `host` or an IP address";
     let side = side.ok_or_else(|| Error::NotFound(format!("source {name:?} not found; hint: {hint}")))?;
     Ok((side, None))
+}
+
+/// Removes the endpoints that only reply from a source.
+fn without_exposed<'a>(case: &Case<'a>, mut source: Side<'a>, from: Option<IpAddr>) -> Result<Side<'a>, Error> {
+    let Some(exposed) = source.endpoints.iter().find(|endpoint| endpoint.exposed.is_some()) else { return Ok(source) };
+    if let Some(address) = exposed.ips().find(|own| Some(*own) == from) {
+        let hint = format!("use the name {}", source.name);
+        return Err(Error::Invalid(format!(
+            "cannot send from {address}: an exposed address only replies; hint: {hint}"
+        )));
+    }
+
+    source.runtime = containers::details(case, &source);
+    source.endpoints.retain(|endpoint| endpoint.exposed.is_none());
+    Ok(source)
 }
 
 /// Returns the only running container among those that match `name`, or else a stopped one.

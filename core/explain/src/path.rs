@@ -180,7 +180,9 @@ impl<'a> Path<'a> {
                 "Look for a stateful firewall that sees only one direction, or a service that accepts no connections";
             steps.push(firewall_block(case, round).unwrap_or(step.with_fix(fix)).with_direction(Direction::Reply));
         }
-        if self.source.site.is_none() && let Some(step) = diagnose::beyond_simulation(&reply) {
+        if self.source.site.is_none()
+            && let Some(step) = diagnose::beyond_simulation(&reply)
+        {
             steps.push(step.with_direction(Direction::Reply));
         }
         *outcome == Outcome::Completed && self.source.site.is_some()

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use expose::view::{ExposeReport, ExposeRequest};
 use model::view::Finding;
-use model::{Installation, HostId, MacAddr, Timestamp};
+use model::{HostId, Installation, MacAddr, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Entry, Flow, Route, Space, State, Traced};
@@ -28,6 +29,24 @@ pub trait Observer {
     /// Returns the current problems of this host, without sending any probes.
     fn findings(&self) -> Vec<Finding> {
         Vec::new()
+    }
+
+    /// Returns whether Docker's daemon is not running on this host, or is not installed.
+    fn is_docker_stopped(&self) -> bool {
+        false
+    }
+
+    /// Returns the listing of `trunkline expose` on this host.
+    fn exposed(&self) -> Option<ExposeReport> {
+        None
+    }
+
+    /// Tests whether `trunkline expose` would accept a request, without changing anything.
+    ///
+    /// # Errors
+    /// Returns the message with which the command would fail.
+    fn try_expose(&self, _request: ExposeRequest) -> Result<ExposeReport, String> {
+        Err("this host has no container runtimes".into())
     }
 
     /// Returns how Trunkline is installed on this host.

@@ -2,14 +2,13 @@
 
 use std::fmt;
 
-use crate::{Error, Protocol, Target};
+use model::web::Scheme;
 
-pub(crate) const HTTP_PORT: u16 = 80;
-pub(crate) const HTTPS_PORT: u16 = 443;
+use crate::{Error, Protocol, Target};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Url {
-    pub(crate) is_https: bool,
+    pub(crate) scheme: Scheme,
     /// The name in lowercase, or the IP address.
     pub(crate) host: String,
     pub(crate) port: u16,
@@ -21,16 +20,15 @@ impl Url {
     /// Parses an HTTP or HTTPS URL. Errors do not repeat it, because it can contain a password.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
-        let is_https = scheme.eq_ignore_ascii_case("https");
-        if !is_https && !scheme.eq_ignore_ascii_case("http") {
+        let Ok(scheme) = scheme.to_ascii_lowercase().parse::<Scheme>() else {
             let message = "invalid URL: the scheme must be http or https; hint: for other services, use NAME:PORT";
             return Err(Error::Invalid(message.into()));
-        }
+        };
 
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let target = Target::parse(authority.rsplit('@').next().unwrap_or_default())?;
-        let port = if target.protocol == Protocol::Icmp { default_port(is_https) } else { target.port };
-        Ok(Self { is_https, host: target.name.to_ascii_lowercase(), port, has_path: path.len() > 1 })
+        let port = if target.protocol == Protocol::Icmp { scheme.default_port() } else { target.port };
+        Ok(Self { scheme, host: target.name.to_ascii_lowercase(), port, has_path: path.len() > 1 })
     }
 
     pub(crate) fn target(&self) -> Target {
@@ -39,27 +37,23 @@ impl Url {
 
     /// Returns the URL for `port` of `host`, with the scheme that is usual for that port.
     pub(crate) fn of(host: &str, port: u16) -> Self {
-        Self { is_https: port % 1000 == HTTPS_PORT, host: host.to_owned(), port, has_path: false }
+        Self { scheme: Scheme::of_port(port), host: host.to_owned(), port, has_path: false }
     }
 
     /// Returns the value of the `Host` header.
     pub(crate) fn authority(&self) -> String {
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
-        if self.has_default_port() { host } else { format!("{host}:{}", self.port) }
+        if self.port == self.scheme.default_port() { host } else { format!("{host}:{}", self.port) }
     }
 
-    pub(crate) fn has_default_port(&self) -> bool {
-        self.port == default_port(self.is_https)
+    pub(crate) fn is_https(&self) -> bool {
+        self.scheme == Scheme::Https
     }
-}
-
-fn default_port(is_https: bool) -> u16 {
-    if is_https { HTTPS_PORT } else { HTTP_PORT }
 }
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.is_https { "https" } else { "http" }, self.authority())
+        write!(f, "{}://{}", self.scheme, self.authority())
     }
 }
 

@@ -2,18 +2,20 @@
 
 use std::net::IpAddr;
 
+use model::web::{Scheme, WebPort};
+
 use crate::case::Case;
+use crate::inventory::Side;
 use crate::path::Path;
 use crate::query::{Action, Answer, WebResponse};
 use crate::url::Url;
-use crate::{Cause, Direction, Status, Step, StepKind, containers};
+use crate::{Cause, Direction, Status, Step, StepKind, containers, remedy};
 
 /// Returns the step for the server's response, or `None` if it is not in a container that can be asked.
 pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> {
     let side = &path.destination;
     let site = side.site.as_ref().filter(|site| site.space.is_container())?;
-    let server = case.inventory.socket_behind(side, path.protocol, path.to);
-    let greet = |host| match case.act(site, Action::Greet { server, host })? {
+    let greet = |host| match case.act(site, Action::Greet { server: path.to, host })? {
         Answer::Web(response) => Some(response),
         _ => None,
     };
@@ -21,23 +23,23 @@ pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> 
     // Many HTTPS servers respond to plain HTTP with status 400.
     let mut response = greet(Some(url.authority()))?;
     let is_http = matches!(response, WebResponse::Http { status, .. } if status != 400);
-    if (url.is_https || !is_http) && greet(None)? == WebResponse::Tls {
+    if (url.is_https() || !is_http) && greet(None)? == WebResponse::Tls {
         response = WebResponse::Tls;
     }
 
     let name = &side.name;
-    let port = server.port();
+    let port = case.inventory.socket_behind(side, path.protocol, path.to).port();
     let fail = |cause, problem: &str| {
         let summary = format!("The server on port {port} of {name} {problem}");
         Step::failed(StepKind::Process, cause, case.place(site), summary)
     };
     let works = |detail: &str| Step::ok(StepKind::Process, case.place(site), format!("{name} responds with {detail}"));
-    let other_scheme = format!("Open {} instead", Url { is_https: !url.is_https, ..url.clone() });
+    let other_scheme = other_scheme(side, url, port);
 
     let mut step = match response {
-        WebResponse::Tls if url.is_https => works("TLS").note("Its certificate is not checked"),
+        WebResponse::Tls if url.is_https() => works("TLS").note("Its certificate is not checked"),
         WebResponse::Tls => fail(Cause::WrongProtocol, "speaks HTTPS, not HTTP").with_fix(other_scheme),
-        WebResponse::Http { .. } if url.is_https => {
+        WebResponse::Http { .. } if url.is_https() => {
             fail(Cause::WrongProtocol, "speaks HTTP, not HTTPS").with_fix(other_scheme)
         }
         WebResponse::Http { status, location } => {
@@ -64,11 +66,25 @@ pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> 
     Some(step.with_direction(Direction::Reply))
 }
 
+/// Returns the fix for a server on `port` that has the other scheme than `url`.
+fn other_scheme(side: &Side<'_>, url: &Url, port: u16) -> String {
+    let scheme = if url.is_https() { Scheme::Http } else { Scheme::Https };
+    let open = format!("Open {} instead", Url { scheme, port, ..url.clone() });
+    let name = &side.name;
+    match side.endpoint().filter(|endpoint| endpoint.web_port == Some(WebPort { port, scheme: url.scheme })) {
+        Some(endpoint) if endpoint.exposed.is_some() && remedy::is_plain(name) => {
+            format!("{open}. To correct its URL, run `trunkline expose {name} --scheme {scheme}`")
+        }
+        _ => open,
+    }
+}
+
 /// Marks a status that a browser would get too. Others can be due to the method, the path or the missing login.
 fn judge_status(url: &Url, status: u16, step: Step) -> Step {
     let note = match status {
         400 | 421 => {
-            let fix = format!("If the browser gets the same error, add {} to the application's allowed hosts", url.host);
+            let fix =
+                format!("If the browser gets the same error, add {} to the application's allowed hosts", url.host);
             return step.warn(Cause::HttpError).with_status(Status::Unknown).with_fix(fix);
         }
         502 | 504 => "It is a proxy that gets no response from the service behind it",
@@ -88,7 +104,7 @@ fn redirected(case: &Case<'_>, url: &Url, next: Url, step: Step) -> Step {
     let step = Step { summary: format!("{url} redirects to {next}"), ..step }.warn(Cause::HttpRedirect);
     if next.host == url.host {
         let fix = "If the browser rejects the certificate, trust its authority, or turn off the redirect";
-        let step = if next.is_https { step.with_fix(fix) } else { Step { cause: None, status: Status::Ok, ..step } };
+        let step = if next.is_https() { step.with_fix(fix) } else { Step { cause: None, status: Status::Ok, ..step } };
         case.redirect.replace(Some((next, step.clone())));
         return step;
     }
@@ -98,5 +114,6 @@ fn redirected(case: &Case<'_>, url: &Url, next: Url, step: Step) -> Step {
         let step = step.with_status(Status::Failed).note("On another device, that address is the device itself");
         return step.with_fix(format!("Set {own}, and restart it"));
     }
-    step.with_status(Status::Unknown).with_fix(format!("Set {own}, or test the other with `trunkline explain '{next}'`"))
+    step.with_status(Status::Unknown)
+        .with_fix(format!("Set {own}, or test the other with `trunkline explain '{next}'`"))
 }

@@ -17,3 +17,4 @@ pub mod view;
 pub use choices::{Choices, DEFAULT_NETWORK, Error};
 pub use container::{Container, Namespace};
 pub use plan::{Decision, Lan, Service, Skip, plan};
+pub use ports::may_serve_web;

@@ -102,6 +102,11 @@ fn has_port(published: &[PublishedPorts], protocol: PortProtocol, port: u16) -> 
     published.iter().any(|ports| ports.protocol == protocol && ports.endpoint_ports().contains(&port))
 }
 
+/// Returns whether a TCP port is not known to belong to another protocol than HTTP or HTTPS.
+pub fn may_serve_web(port: u16) -> bool {
+    !is_something_else(port, &[])
+}
+
 fn is_something_else(port: u16, programs: &[&Container]) -> bool {
     if port < FIRST_USER_PORT {
         return port != 443 && !SYSTEM_WEB_PORTS.iter().any(|ports| ports.contains(&port));

@@ -1,5 +1,7 @@
 //! Explains a closed port with what the runtime knows. "Start the service" is the advice only if it knows nothing.
 
+use std::net::IpAddr;
+
 use model::{HostId, PortProtocol};
 
 use super::{Found, details, on_host};
@@ -10,6 +12,7 @@ use crate::{Cause, Step, lan, step};
 
 /// A port on which nothing listens.
 pub(crate) struct Closed {
+    pub(crate) address: IpAddr,
     pub(crate) protocol: PortProtocol,
     pub(crate) port: u16,
     /// Whether the request was for a published port that leads here.
@@ -36,7 +39,7 @@ impl Closed {
             }
             return step.with_fix(for_url.unwrap_or_else(|| other_port(&self.open, &listening)));
         };
-        if let Some(sidecar) = lan::ports::missing_sidecar(case, side, self) {
+        if let Some(sidecar) = found.obstacle(case).or_else(|| lan::ports::missing_sidecar(case, side, self)) {
             return sidecar.note(step.summary);
         }
 
@@ -49,7 +52,7 @@ impl Closed {
         } else if container.health == Some(Health::Starting) {
             step.note(format!("The health check of {name} has not passed yet")).with_fix("Wait until it has started")
         } else if let Some(fix) = for_url {
- step.with_fix(fix)
+            step.with_fix(fix)
         } else if !self.open.is_empty() && !exposed.contains(&port) {
             step.with_fix(other_port(&self.open, &listening))
         } else if !exposed.is_empty() && !exposed.contains(&port) {
@@ -118,7 +121,11 @@ pub(crate) fn displaced(case: &Case<'_>, host: &HostId, protocol: PortProtocol, 
 /// address instead, and one without a network of its own cannot publish any.
 fn publishes_on_host(case: &Case<'_>, found: &Found) -> bool {
     matches!(found.container.mode, NetworkMode::Network(_))
-        && found.side(case).endpoints.iter().all(|endpoint| case.inventory.is_overlay(&endpoint.network_id))
+        && found
+            .side(case)
+            .endpoints
+            .iter()
+            .all(|endpoint| endpoint.exposed.is_some() || case.inventory.is_overlay(&endpoint.network_id))
 }
 
 /// Formats ports as `80, 443 or 8080`.

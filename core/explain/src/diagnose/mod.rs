@@ -25,8 +25,8 @@ pub(crate) use host::failed as failed_host;
 use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::observation::{Flow, Traced};
-use crate::trail::Handoff;
 use crate::round::{Hop, Round};
+use crate::trail::Handoff;
 use crate::{Cause, Direction, Step, StepKind, address, containers, lan, narrate, network_policy};
 
 /// One direction of a flow, in which the packet was lost.
@@ -95,7 +95,7 @@ impl Leg<'_> {
             .or_else(|| routing::detour(self))
             .or_else(|| host_access::bypassed(self))
             .or_else(|| routing::missing_gateway(self))
-.or_else(|| subnet::sent_to_router(self))
+            .or_else(|| subnet::sent_to_router(self))
     }
 
     /// Looks for a proven cause. Some are ruled out if the packet `arrived` in the receiver's namespace, or if it
@@ -228,7 +228,8 @@ impl Leg<'_> {
 /// Tests what a simulated request skips: that only the container has its address, and that the switch passes its frames.
 pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
     let at = reply.trail.first()?.at;
-    if let Some(step) = interface::chain(reply, at).or_else(|| address::duplicate(reply.case, reply.round, reply.from)) {
+    if let Some(step) = interface::chain(reply, at).or_else(|| address::duplicate(reply.case, reply.round, reply.from))
+    {
         return Some(step);
     }
 
@@ -236,7 +237,9 @@ pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
     let client = reply.flow.destination.ip();
     let destination = if lan::is_simulated(client) { lan::routers(reply.from.endpoint()?).next()? } else { client };
     let handoff = Handoff { at, destination, gateway: None, table: None, mac: None };
-    let is_neighbor = at.link.addresses.iter().any(|own| own.contains(&destination));
+    // The interface of an exposed container has no prefix.
+    let is_neighbor =
+        at.link.addresses.iter().chain(&reply.from.endpoint()?.addresses).any(|own| own.contains(&destination));
     if is_neighbor && handoff.is_vacant(reply.case) { Some(neighbor::unanswered(reply, &handoff)) } else { None }
 }
 

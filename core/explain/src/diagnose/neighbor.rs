@@ -112,7 +112,7 @@ pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
         .or_else(|| follow(leg, handoff))
         .or_else(|| switch::filters_macs(leg, next_hop))
         .or_else(|| switch::blocks_vlan(leg, handoff))
-.or_else(|| subnet::differs_from_parent(leg, handoff));
+        .or_else(|| subnet::differs_from_parent(leg, handoff));
     if let Some(step) = found {
         return step;
     }

@@ -166,7 +166,13 @@ fn closed_port(leg: &Leg<'_>, hop: Hop<'_>, protocol: PortProtocol, mut step: St
     open.sort_unstable();
     open.dedup();
     let port = wanted(leg, hop).port();
-    let closed = Closed { protocol, port, is_forwarded: leg.flow.destination.port() != port, open };
+    let closed = Closed {
+        address: hop.seen.destination.ip(),
+        protocol,
+        port,
+        is_forwarded: leg.flow.destination.port() != port,
+        open,
+    };
     if site.space == Space::Host {
         let start = format!("Start the service and check its port number{}", container_advice(leg, site));
         return closed.on_host(case, &site.host, &step).unwrap_or(step.with_fix(start));

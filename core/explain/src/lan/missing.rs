@@ -4,14 +4,14 @@ use std::net::IpAddr;
 
 use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding, KeptAddress, NetworkView};
-use model::{FindingCode, Subject};
+use model::{FindingCode, Installation, setup};
 
+use super::exposing::{expected_at, of_container};
 use super::names::{self, Announcement};
 use crate::case::Case;
-use crate::containers::{self, Found};
-use crate::runtime::{NetworkMode, Selector};
+use crate::runtime::Selector;
 use crate::url::Url;
-use crate::{Cause, Place, Status, Step, StepKind, diagnose};
+use crate::{Cause, Place, Status, Step, StepKind, containers, diagnose};
 
 pub(super) const LIST_URLS: &str = "To list the services and their URLs, run `trunkline status`";
 
@@ -37,9 +37,7 @@ pub(super) fn explain(case: &Case<'_>, label: &str, was_asked: bool) -> Announce
     }
 
     let symptom = format!("Nothing on the LAN answers for {name}");
-    let mut matches = containers::on_host(case, this, Selector::Label(label.to_owned()));
-    matches.sort_by_key(|found| (!found.container.has_name(label), !is_service(case, found)));
-    if let Some(found) = matches.first() {
+    if let Some(found) = &expected_at(case, &name, label) {
         return Announcement::Broken(of_container(case, &name, found, &findings).note(symptom));
     }
     if let Some(container) = kept(case).filter_map(|kept| kept.name.as_ref()).find(|name| has_part(name, label)) {
@@ -48,12 +46,12 @@ pub(super) fn explain(case: &Case<'_>, label: &str, was_asked: bool) -> Announce
     Announcement::Unknown(unknown(case, label, symptom))
 }
 
-fn not_announced(summary: String) -> Step {
+pub(super) fn not_announced(summary: String) -> Step {
     Step::failed(StepKind::Dns, Cause::NameNotAnnounced, Place::default(), summary)
 }
 
 /// Returns the step for a problem that this host already knows.
-fn of_finding(case: &Case<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
+pub(super) fn of_finding(case: &Case<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
     let summary = format!("{summary}: {}", finding.problem);
     let mut fix = finding.hint.clone().unwrap_or_else(|| "run `trunkline check`".into());
     if let Some(first) = fix.get_mut(..1) {
@@ -118,7 +116,8 @@ fn unanswered(case: &Case<'_>, label: &str, endpoint: &EndpointView) -> Step {
     }
 
     let site = case.this_host();
-    let summary = format!("Trunkline's DNS server does not answer for {label}{SUFFIX}, although {container} is running");
+    let summary =
+        format!("Trunkline's DNS server does not answer for {label}{SUFFIX}, although {container} is running");
     let restart = case.observer.installation().restart_command("trunkline-dns");
     Step::failed(StepKind::Dns, Cause::DnsServerFailed, case.place(&site), summary)
         .with_fix(case.run_in(&site, "", &restart))
@@ -132,83 +131,14 @@ fn is_host_name(case: &Case<'_>, label: &str) -> bool {
 /// Returns the fix for a container whose name belongs to something else.
 pub(super) fn other_name(endpoint: &EndpointView) -> String {
     let name = &endpoint.name;
-    let rename = "a hostname or a network alias of its own";
+    let rename = if endpoint.exposed.is_some() {
+        "another name with the --name flag of expose"
+    } else {
+        "another name with the label trunkline.name"
+    };
     match names::url_of(endpoint) {
         Some(url) => format!("Open {url} to reach {name}, or give it {rename}"),
         None => format!("Give {name} {rename}"),
-    }
-}
-
-/// Returns whether a container is meant to be reached, unlike the database of its project.
-fn is_service(case: &Case<'_>, found: &Found) -> bool {
-    !found.container.published.is_empty() || lan_of(case, found).is_some()
-}
-
-/// Returns the LAN to which the runtime has connected a container.
-fn lan_of<'a>(case: &Case<'a>, found: &Found) -> Option<&'a NetworkView> {
-    super::networks(case).find(|network| found.container.networks.contains(&network.name))
-}
-
-/// Explains why a container that the runtime knows by a similar name does not have `name`.
-fn of_container(case: &Case<'_>, name: &str, found: &Found, findings: &[Finding]) -> Step {
-    let container = &found.container.name;
-    if let Some(step) = found.obstacle(case) {
-        let network = lan_of(case, found).map(|network| &network.name);
-        let pruned = findings.iter().find(|it| it.code == FindingCode::DockerNetworkMissing && Some(&it.name) == network);
-        return match pruned {
-            Some(finding) => {
-                let summary = format!("{container} needs network {}", finding.name);
-                of_finding(case, Cause::ContainerStopped, &summary, finding)
-            }
-            None => step,
-        };
-    }
-
-    if endpoint_of(case, found).is_some() {
-        return not_announced(format!("{container} is on the LAN, but not as {name}")).with_fix(way_to(case, found));
-    }
-
-    let summary = format!("{container} is running, but has no address on the LAN");
-    let is_own = |finding: &&Finding| finding.object == Subject::Endpoint && finding.name == *container;
-    if let Some(finding) = findings.iter().find(is_own) {
-        return of_finding(case, Cause::NotExposed, &summary, finding);
-    }
-
-    let mut step = Step::failed(StepKind::Address, Cause::NotExposed, found.place(case), summary);
-    for network in super::networks(case).map(|network| &network.name) {
-        let private = format!("{}_{network}", found.container.project.as_deref().unwrap_or_default());
-        if found.container.networks.contains(&private) {
-            step = step.note(format!("It is on {private}, a bridge that Compose has created in place of {network}"));
-            return step.with_fix(format!(
-                "Add \"external: true\" to the network {network} in its Compose file. Then, in that folder, run \
-                 `{} compose up -d`",
-                found.container.runtime
-            ));
-        }
-    }
-    step.with_fix(way_to(case, found))
-}
-
-fn endpoint_of<'a>(case: &Case<'a>, found: &Found) -> Option<&'a EndpointView> {
-    let on_lan = found.side(case).endpoints.into_iter().filter(|it| !case.inventory.is_overlay(&it.network_id));
-    on_lan.max_by_key(|endpoint| endpoint.name == found.container.name)
-}
-
-/// Returns the advice on how to reach a running container from the LAN.
-pub(super) fn way_to(case: &Case<'_>, found: &Found) -> String {
-    let name = &found.container.name;
-    if let Some(url) = endpoint_of(case, found).and_then(names::url_of) {
-        return format!("Open {url} instead");
-    }
-
-    if found.container.mode == NetworkMode::Host {
-        format!("{name} uses the host's network, so use the host's address with the service's port")
-    } else if lan_of(case, found).is_some() {
-        found.run(case, "restart")
-    } else if super::networks(case).next().is_none() {
-        format!("Run `trunkline setup && trunkline expose {name}`")
-    } else {
-        format!("Run `trunkline expose {name}`")
     }
 }
 
@@ -232,10 +162,25 @@ fn removed(case: &Case<'_>, name: &str) -> Step {
 
     let place = case.place(&case.this_host());
     let step = Step::failed(StepKind::Process, Cause::ContainerStopped, place, format!("{name} is no longer running"));
+    if let Some(fix) = start_docker(case) {
+        return step.note("Docker is not running").with_fix(fix);
+    }
     match case.silent_runtime.take() {
         Some(silence) => step.note(silence).with_fix("Restart the container runtime"),
         None => step.with_fix("Start it again. In the folder of a Compose project, run `docker compose up -d`"),
     }
+}
+
+/// Returns the advice to start Docker, if `trunkline setup` has found it on this host and it is not running.
+fn start_docker(case: &Case<'_>) -> Option<String> {
+    let mut hosts = super::networks(case).filter_map(|network| network.labels.get(setup::DOCKER_HOST_LABEL));
+    if !hosts.any(|host| host == case.inventory.this.as_str()) || !case.observer.is_docker_stopped() {
+        return None;
+    }
+    Some(match case.observer.installation() {
+        Installation::Systemd => case.run_in(&case.this_host(), "", "systemctl start docker"),
+        _ => "Start Docker".into(),
+    })
 }
 
 /// Reports the container that last had `address`.
@@ -260,10 +205,12 @@ fn unknown(case: &Case<'_>, label: &str, symptom: String) -> Step {
         return step.with_fix("Use the host's address, or install Avahi on it");
     }
 
-    let step = step.note("No container on this host has that name");
     let held = super::endpoints(case).flat_map(|endpoint| &endpoint.mdns_names);
     let Some(nearest) = model::option::nearest(label, held.filter_map(|name| name.strip_suffix(SUFFIX))) else {
-        return step.with_fix(LIST_URLS);
+        return match start_docker(case) {
+            Some(fix) => step.note("A container may have that name, but Docker is not running").with_fix(fix),
+            None => step.note("No container on this host has that name").with_fix(LIST_URLS),
+        };
     };
     let host = format!("{nearest}{SUFFIX}");
     match &case.url {

@@ -3,6 +3,7 @@
 //! A container gets a simulated request through its parent interface, which needs no host access and passes the same
 //! port mappings, filters and policies as a real one. For any other destination, this host is the device.
 
+mod exposing;
 mod missing;
 pub(crate) mod names;
 pub(crate) mod ports;
@@ -12,7 +13,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 pub(crate) use missing::former_owner;
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, Family};
+use model::{DriverKind, Family, Subject};
 
 use crate::case::Case;
 use crate::inventory::Side;
@@ -50,7 +51,9 @@ pub(crate) fn is_simulated(address: IpAddr) -> bool {
 pub(crate) fn test<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
     let to = path.to.ip();
     if let Some(endpoint) = endpoint_at(case, &path.destination, to) {
-        return simulate(case, path, endpoint).unwrap_or_else(|| from_host(case, path));
+        return simulate(case, path, endpoint)
+            .or_else(|| broken(case, endpoint))
+            .unwrap_or_else(|| from_host(case, path));
     }
 
     let is_internal = path.destination.is_container() && case.inventory.host_with(to).is_none();
@@ -105,6 +108,15 @@ fn simulate<'a>(case: &'a Case<'a>, path: &Path<'a>, endpoint: &EndpointView) ->
     Some(Tested { steps, verified })
 }
 
+/// Reports a known fault of an endpoint that cannot even receive a simulated request.
+fn broken(case: &Case<'_>, endpoint: &EndpointView) -> Option<Tested> {
+    let findings = case.observer.findings();
+    let finding = findings.iter().find(|it| it.object == Subject::Endpoint && it.name == endpoint.name)?;
+    let summary = format!("{} has no working interface on network {}", endpoint.name, endpoint.network);
+    let step = missing::of_finding(case, Cause::InterfaceMissing, &summary, finding);
+    (endpoint.host == case.inventory.this).then(|| Tested { steps: vec![step], verified: false })
+}
+
 /// Adapts a failure of the client `from` to the `subnet` that it stands for.
 fn for_all_devices(step: Step, from: IpAddr, subnet: IpNet) -> Step {
     match step.cause {
@@ -157,7 +169,7 @@ fn subnets(case: &Case<'_>, address: IpAddr) -> Vec<IpNet> {
     IpNet::aggregate(&all)
 }
 
-fn is_in_subnets(case: &Case<'_>, address: IpAddr) -> bool {
+pub(crate) fn is_in_subnets(case: &Case<'_>, address: IpAddr) -> bool {
     subnets(case, address).iter().any(|subnet| subnet.contains(&address))
 }
 
@@ -172,7 +184,7 @@ fn internal(case: &Case<'_>, path: &Path<'_>) -> Step {
     }
 
     let fix = match containers::details(case, side) {
-        Some(found) => missing::way_to(case, &found),
+        Some(found) => exposing::way_to(case, &found),
         None => format!("Connect {} to a network on the LAN, or publish its port", side.name),
     };
     step.note(format!("It is the address of {} on a bridge or an overlay", side.name)).with_fix(fix)
@@ -182,7 +194,9 @@ fn internal(case: &Case<'_>, path: &Path<'_>) -> Step {
 fn stray(case: &Case<'_>, to: IpAddr, symptom: Step) -> Step {
     use Cause::{GatewayUnreachable, IcmpError, NeighborUnreachable, NoRoute, PacketLost};
 
-    if symptom.cause == Some(NeighborUnreachable) && let Some(step) = former_owner(case, to) {
+    if symptom.cause == Some(NeighborUnreachable)
+        && let Some(step) = former_owner(case, to)
+    {
         return step.note(symptom.summary);
     }
 

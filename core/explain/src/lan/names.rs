@@ -4,14 +4,16 @@ use std::net::IpAddr;
 
 use model::mdns::{self, SUFFIX};
 use model::view::EndpointView;
+use model::{compose, web};
 
 use super::missing;
 use crate::case::Case;
 use crate::destination::validate;
-use crate::inventory::Site;
+use crate::inventory::{Side, Site};
 use crate::observation::Space;
 use crate::query::{Action, Answer};
 use crate::runtime::Selector;
+use crate::url::Url;
 use crate::{Cause, Place, Status, Step, StepKind, containers, step};
 
 /// The most networks on which to ask.
@@ -82,14 +84,22 @@ fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
     result
 }
 
+/// Reports a `source` that the `answer` with `addresses` does not reach.
+pub(crate) fn unheard(source: &Side<'_>, addresses: &[IpAddr], answer: Step) -> Step {
+    let summary = format!("{} is not on the LAN, so multicast DNS does not reach it", source.name);
+    let fix = format!("Use the address {}, or a name in your DNS server", step::list(addresses.first()));
+    Step::failed(StepKind::Dns, Cause::DnsNameNotFound, Place::default(), summary).note(answer.summary).with_fix(fix)
+}
+
 pub(super) fn holds(endpoint: &EndpointView, label: &str) -> bool {
     endpoint.mdns_names.iter().any(|name| name.strip_suffix(SUFFIX) == Some(label))
 }
 
 /// Returns whether `label` is one of the endpoint's names, whether or not it is announced.
 pub(super) fn asks_for(endpoint: &EndpointView, label: &str) -> bool {
+    let labeled = endpoint.labels.get(web::NAME_LABEL).map(String::as_str);
     let hostname = endpoint.container.hostname.as_ref().map(model::Name::as_str);
-    let mut names = endpoint.aliases.iter().chain([&endpoint.name]).map(String::as_str).chain(hostname);
+    let mut names = endpoint.aliases.iter().chain([&endpoint.name]).map(String::as_str).chain(hostname).chain(labeled);
     holds(endpoint, label)
         || (!endpoint.labels.is_one_off() && names.any(|name| mdns::label_of(name).as_deref() == Some(label)))
 }
@@ -102,8 +112,12 @@ pub(crate) fn url_of_namesake(case: &Case<'_>, name: &str) -> Option<String> {
 
 /// Returns the endpoint's URL, assuming port 80 if it declares no web port.
 pub(crate) fn url_of(endpoint: &EndpointView) -> Option<String> {
-    let host = endpoint.mdns_names.first().cloned().or(endpoint.ips().next().map(|address| address.to_string()))?;
-    Some(crate::url::Url::of(&host, crate::url::HTTP_PORT).to_string())
+    endpoint.url().or_else(|| Some(Url::of(&host_of(endpoint)?, web::Scheme::Http.default_port()).to_string()))
+}
+
+/// Returns the endpoint's best `.local` name, or else its first address.
+pub(super) fn host_of(endpoint: &EndpointView) -> Option<String> {
+    endpoint.mdns_names.first().cloned().or(endpoint.ips().next().map(|address| address.to_string()))
 }
 
 /// Reports a container that the user may mean, although the name leads to `addresses`.
@@ -128,7 +142,12 @@ fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> 
         return Some(step.with_fix(format!("Give the mDNS responder of {rival} another name")));
     }
 
-    let mut losers = local().filter(|it| asks_for(it, label) && !holds(it, label) && !has_answered(it));
+    // `trunkline expose` gives a service another name if its own is taken.
+    let is_renamed =
+        |it: &EndpointView| it.exposed.is_some() && it.labels.get(compose::SERVICE).is_some_and(|own| own == label);
+    let mut losers = local().filter(|it| {
+        (asks_for(it, label) || (holder.is_some() && is_renamed(it))) && !holds(it, label) && !has_answered(it)
+    });
     if let Some(loser) = losers.next() {
         let step = taken(&loser.name).with_fix(missing::other_name(loser));
         // The URL does open a service, which may well be the intended one.

@@ -1,14 +1,16 @@
 //! The ports that Trunkline maps and closes on a container's LAN addresses.
 
 use model::view::EndpointView;
+use model::web::Scheme;
 use model::{PortMap, PortProtocol};
 
 use crate::case::Case;
-use crate::containers::{self, Found, ports::Closed};
+use crate::containers::ports::Closed;
+use crate::containers::{self, Found};
 use crate::diagnose::Leg;
 use crate::inventory::Side;
 use crate::runtime::Selector;
-use crate::url::{HTTP_PORT, HTTPS_PORT, Url};
+use crate::url::Url;
 use crate::{Cause, Direction, Step, StepKind};
 
 /// Returns the step for the port mapping that a request has passed, if it arrived.
@@ -27,7 +29,7 @@ pub(crate) fn mapping(leg: &Leg<'_>) -> Option<Step> {
 pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     let case = leg.case;
     let site = leg.to.site.as_ref()?;
-    let endpoint = super::endpoint_at(case, leg.to, leg.flow.destination.ip())?;
+    super::endpoint_at(case, leg.to, leg.flow.destination.ip())?;
     let protocol = leg.flow.protocol.with_ports()?;
     let state = leg.round.states.get(site)?;
     let block = state.blocks.iter().find(|block| block.location.contains("trunkline-ports-"))?;
@@ -46,6 +48,12 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     if block.location.contains("from_internet") {
         return Some(fail("to other networks over IPv6, because it is not published").with_fix(publish));
     }
+    if block.location.contains("over_ipv6") {
+        return Some(fail("to other networks over IPv6").with_fix("Connect over IPv4"));
+    }
+    if !block.location.contains("private_port") && !block.location.contains("to_own_address") {
+        return None;
+    }
 
     let published = containers::details(case, leg.to).map(|found| found.container.published).unwrap_or_default();
     let own = published.iter().find(|ports| ports.protocol == protocol && ports.endpoint_ports().contains(&port));
@@ -53,18 +61,28 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
         return Some(fail(&format!("on the LAN, because it is published only on {address}")).with_fix(publish));
     }
 
-    let open: Vec<u16> = state.listeners.iter().map(|own| own.port()).collect();
+    let open: Vec<u16> = state.listeners.iter().filter(|own| !own.ip().is_loopback()).map(|own| own.port()).collect();
     let step = fail("on the LAN, because it is not published there");
-    match case.url.as_ref().and_then(|url| working_url(url, endpoint, &open)) {
-        Some(url) if own.is_some() || !open.contains(&port) => Some(step.with_fix(format!("Open {url} instead"))),
-        _ => Some(step.with_fix(publish)),
+    if own.is_none() && open.contains(&port) {
+        return Some(step.with_fix(publish));
     }
+    let closed = Closed { address: leg.flow.destination.ip(), protocol, port, is_forwarded: false, open };
+    Some(step.with_fix(fix_for_url(case, leg.to, &closed).unwrap_or(publish)))
+}
+
+/// Returns false if the endpoint is exposed, and does not publish the TCP `port`.
+fn is_open(endpoint: &EndpointView, port: u16) -> bool {
+    let mut tcp = endpoint.published.iter().filter(|ports| ports.protocol == PortProtocol::Tcp);
+    endpoint.exposed.is_none() || tcp.any(|it| it.host_ports().contains(&port) || it.endpoint_ports().contains(&port))
 }
 
 /// Returns `url` with a port that leads to one of the `open` ones.
 fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> {
     let map = PortMap::new(&endpoint.published);
-    let mut ports = [HTTP_PORT, HTTPS_PORT].into_iter().filter(|port| *port != url.port);
+    let mut ports = [Scheme::Http, Scheme::Https]
+        .map(Scheme::default_port)
+        .into_iter()
+        .filter(|port| *port != url.port && is_open(endpoint, *port));
     let port = ports.find(|port| open.contains(&map.target(PortProtocol::Tcp, *port)))?;
     Some(Url::of(&url.host, port))
 }
@@ -72,13 +90,25 @@ fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> 
 /// Returns the fix for a URL whose port leads to no listener, if the container listens on another.
 pub(crate) fn fix_for_url(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<String> {
     let url = case.url.as_ref()?;
-    let endpoint = side.endpoint().filter(|endpoint| !case.inventory.is_overlay(&endpoint.network_id))?;
+    let endpoint = super::endpoint_at(case, side, closed.address)?;
     if let Some(other) = working_url(url, endpoint, &closed.open) {
         return Some(format!("Open {other} instead"));
     }
 
     let name = &side.name;
-    let port = *closed.open.first()?;
+    let port = closed
+        .open
+        .iter()
+        .copied()
+        .filter(|port| expose::may_serve_web(*port))
+        .min_by_key(|port| !is_open(endpoint, *port))?;
+    if !is_open(endpoint, port) {
+        return Some(format!("Correct its ports so that they lead to port {port}, and recreate {name}"));
+    }
+    if endpoint.exposed.is_some() && crate::remedy::is_plain(name) {
+        return Some(case.run_in(side.site.as_ref()?, "", &format!("trunkline expose {name} --port {port}")));
+    }
+
     let other = Url::of(&url.host, port);
     if closed.is_forwarded {
         let correct = format!("{} with {port} in the ports or labels of {name}, and recreate it", closed.port);
@@ -87,7 +117,7 @@ pub(crate) fn fix_for_url(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> 
         }
         return Some(format!("Open {other} instead, or replace {correct}"));
     }
-    if url.port == HTTP_PORT && !other.is_https {
+    if url.port == other.scheme.default_port() {
         return Some(format!("Open {other} instead, or recreate {name} with the label trunkline.port={port}"));
     }
     Some(format!("Open {other} instead"))
@@ -113,6 +143,6 @@ pub(crate) fn moved_to_lan(case: &Case<'_>, all: &[Found], port: u16) -> Option<
         let is_mapped = endpoint.published.iter().any(|ports| ports.endpoint_ports().contains(&port));
         endpoint.host == case.inventory.this && endpoint.owner.is_some() && (is_listed || is_mapped)
     })?;
-    let host = endpoint.mdns_names.first().cloned().or(endpoint.ips().next().map(|address| address.to_string()))?;
+    let host = super::names::host_of(endpoint)?;
     Some((endpoint.name.clone(), Url { host, ..url.clone() }))
 }

@@ -59,10 +59,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         Some(destination) => (args.first.clone(), destination.clone()),
         None => (String::new(), args.first.clone()),
     };
-    let request = Request { source, destination,
-        family: args.family(),
-        dns: args.dns,
-    };
+    let request = Request { source, destination, family: args.family(), dns: args.dns };
     let mut daemon = session.daemon()?;
     let report = cluster::with_progress("Probing the path", || daemon.send(&call::explain(&request)))?;
 

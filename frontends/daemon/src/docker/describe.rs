@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use explain::runtime::{Container, Health, NetworkMode, RunState, Selector};
 use model::lookup::Lookup;
-use model::{PortProtocol, Runtime, compose, mdns};
+use model::{PortProtocol, Runtime, compose, mdns, web};
 
 use crate::docker::client::Client;
 use crate::docker::objects::{ContainerDetails, ContainerState, ContainerSummary};
@@ -104,8 +104,10 @@ fn is_match(runtime: Runtime, details: &ContainerDetails, selector: &Selector) -
         }
         Selector::Label(ref label) => {
             let hostname = if details.has_borrowed_hostname() { None } else { Some(&details.config.hostname) };
-            let mut names = container.aliases.iter().chain([&container.name]).chain(&container.project).chain(hostname);
-            names.any(|name| mdns::label_of(name).as_ref() == Some(label))
+            let names = container.aliases.iter().chain([&container.name]).chain(&container.project).chain(hostname);
+            names
+                .chain(details.config.labels.get(web::NAME_LABEL))
+                .any(|name| mdns::label_of(name).as_ref() == Some(label))
         }
         _ => true,
     }

@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use explain::query::{Action, Answer, Query};
 use explain::{Error, Inventory, Observer, Report, Request};
+use expose::view::{ExposeReport, ExposeRequest};
 use model::update::NetworkUpdate;
 use model::view::{Finding, HostState, HostView, StoreState};
 use model::{ErrorCode, HostId, Installation, Timestamp};
@@ -104,7 +105,9 @@ impl Observer for Cluster<'_> {
                 | Action::Sample(_)
                 | Action::Simulate { .. }
                 | Action::Echo { .. }
-                | Action::Greet { .. } | Action::DnsLiveness(_) | Action::Dns { .. },
+                | Action::Greet { .. }
+                | Action::DnsLiveness(_)
+                | Action::Dns { .. },
             ) => probe::path::MAX_WAIT,
             Query::Containers(_) => RUNTIME_TIME,
             Query::Watch { traced, .. } if !traced.is_empty() => TRACE_TIME,
@@ -127,12 +130,22 @@ impl Observer for Cluster<'_> {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        // A check can be the caller, so this must not wait for the scheduler.
-        let diagnosis = self.app.engine.diagnosis();
-        let mut findings = diagnosis.audit_host().unwrap_or_default();
-        findings.extend(diagnosis.problems());
-        findings.retain(|finding| finding.code.is_fault());
-        findings
+        crate::doctor::audit_host(self.app);
+        self.app.engine.diagnosis().problems()
+    }
+
+    fn is_docker_stopped(&self) -> bool {
+        let socket = self.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_deref());
+        socket.is_some_and(|socket| !crate::docker::is_running(socket))
+    }
+
+    fn exposed(&self) -> Option<ExposeReport> {
+        self.app.exposer.as_ref()?.list().ok()
+    }
+
+    fn try_expose(&self, request: ExposeRequest) -> Result<ExposeReport, String> {
+        let exposer = crate::expose::exposer(self.app).map_err(|error| error.message)?;
+        exposer.change(ExposeRequest { dry_run: true, ..request }).map_err(|error| error.message)
     }
 
     fn installation(&self) -> Installation {

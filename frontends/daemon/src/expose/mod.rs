@@ -104,7 +104,7 @@ pub(crate) async fn change(State(app): State<App>, payload: Payload) -> ApiResul
     app.call(|_| exposer(&app)?.change(app::payload(payload)?))
 }
 
-fn exposer(app: &App) -> Result<&Exposer, ApiError> {
+pub(crate) fn exposer(app: &App) -> Result<&Exposer, ApiError> {
     let unavailable = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this server has no container runtimes");
     app.exposer.as_deref().ok_or_else(|| unavailable().with_code(ErrorCode::RuntimeUnavailable))
 }
@@ -124,7 +124,7 @@ impl Exposer {
         Some(self.report(&self.engine.exposed().choices().ok()?, &listing, |_| true))
     }
 
-    fn change(&self, mut request: ExposeRequest) -> Result<ExposeReport, ApiError> {
+    pub(crate) fn change(&self, mut request: ExposeRequest) -> Result<ExposeReport, ApiError> {
         let exposed = self.engine.exposed();
         let listing = self.read_runtimes();
 

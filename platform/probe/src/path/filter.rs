@@ -40,12 +40,12 @@ pub(crate) enum Select {
     Encrypted,
 }
 
-/// Like [`program`], but copies `bytes` of each packet.
-pub(crate) fn with_snap_length(select: Select, bytes: u32) -> Vec<Instruction> {
+/// Works like [`program`], but copies whole packets.
+pub(crate) fn untruncated(select: Select) -> Vec<Instruction> {
     let mut instructions = program(select);
-    for (code, .., length) in &mut instructions {
+    for (code, _, _, length) in &mut instructions {
         if *code == RETURN && *length == SNAP_LENGTH {
-            *length = bytes;
+            *length = u16::MAX.into();
         }
     }
     instructions

@@ -32,7 +32,7 @@ pub(crate) fn addresses(interface: &str, label: &str) -> io::Result<Vec<IpAddr>>
     let socket = UdpSocket::bind((own.addr(), 0))?;
     let source = socket.local_addr()?;
     let frames = PacketSocket::open()?;
-    frames.listen(0, filter::with_snap_length(Select::Probe(source.port()), MAX_FRAME_BYTES as u32))?;
+    frames.listen(0, filter::untruncated(Select::Probe(source.port())))?;
 
     let mut found = BTreeSet::new();
     for _ in 0..ATTEMPTS {

@@ -56,7 +56,9 @@ pub fn act_beside(namespace: &Namespace, dns: Option<&Namespace>, action: &Actio
     namespace.run(|| match action {
         Action::Probe { flow, wait_ms } => sending::send(flow, wait(wait_ms)).map(Answer::Outcome),
         Action::Sample(flows) => sending::sample(&flows[..flows.len().min(MAX_FLOWS)]).map(Answer::Outcomes),
-        Action::Simulate { flow, wait_ms, is_unused, .. } => simulate::receive(flow, sibling.as_ref(), *is_unused, wait(wait_ms)).map(Answer::Outcome),
+        Action::Simulate { flow, wait_ms, is_unused, .. } => {
+            simulate::receive(flow, sibling.as_ref(), *is_unused, wait(wait_ms)).map(Answer::Outcome)
+        }
         Action::Echo { flow, sizes, wait_ms } => {
             let (mtu, answered) = sending::echo(flow, capped(sizes), wait(wait_ms))?;
             Ok(Answer::Echoes { mtu, answered })
@@ -77,7 +79,9 @@ pub fn act_beside(namespace: &Namespace, dns: Option<&Namespace>, action: &Actio
         Action::Resolver(name) => Ok(Answer::Resolver(resolver::config(namespace, name))),
         Action::MulticastDns { interface, label } => mdns::addresses(interface, label).map(Answer::Addresses),
         Action::Greet { server, host } => web::greet(*server, host.as_deref()).map(Answer::Web),
-        Action::DnsLiveness(server) => Ok(Answer::Responds(liveness::dns_status(namespace, *server, LIVENESS_WAIT) > liveness::DnsStatus::Silent)),
+        Action::DnsLiveness(server) => {
+            Ok(Answer::Responds(liveness::dns_status(namespace, *server, LIVENESS_WAIT) > liveness::DnsStatus::Silent))
+        }
         Action::Dns { server, name, family } => Ok(Answer::Dns(resolver::query(*server, name, *family))),
     })
 }

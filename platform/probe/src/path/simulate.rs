@@ -78,7 +78,8 @@ pub(crate) fn receive(flow: &Flow, sibling: Option<&Sibling>, is_unused: bool, l
         response = tap.read_until(deadline).into_iter().find(|seen| seen.outgoing && seen.class != Class::Request);
     }
 
-    if flow.protocol == Protocol::Tcp {
+    // Without a connection, a stateful firewall would drop the reset, and its trace would blame that rule.
+    if flow.protocol == Protocol::Tcp && response.as_ref().is_some_and(|seen| seen.class == Class::Reply) {
         // Remove the half-open connection. The SYN has consumed one sequence number.
         let _ = socket.send(index, &envelope.tcp_reset(ports, u32::from(SEQUENCE) + 1));
     }

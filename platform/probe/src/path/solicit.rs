@@ -105,8 +105,11 @@ fn has_address(link: &Link, address: IpAddr) -> bool {
 pub(crate) fn requests(link: &Link, mac: MacAddr, target: IpAddr) -> Vec<Vec<u8>> {
     let mut frames = vec![packet::probe(mac, target)];
     let sender = link.addresses.iter().find(|own| own.contains(&target) && own.addr() != target);
+    // An exposed container's address has no prefix.
+    let single = link.addresses.iter().find(|own| own.addr().is_ipv4() && own.prefix_len() == own.max_prefix_len());
     if let IpAddr::V4(target) = target
-        && let Some(IpAddr::V4(sender)) = sender.map(|own| own.addr())
+        && !has_address(link, target.into())
+        && let Some(IpAddr::V4(sender)) = sender.or(single).map(|own| own.addr())
     {
         frames.push(packet::arp_request(mac, sender, target));
     }
