@@ -4,7 +4,8 @@ pub(crate) mod ports;
 
 use std::net::IpAddr;
 
-use model::{HostId, Runtime};
+use model::web::Scheme;
+use model::{HostId, PortProtocol, Runtime};
 
 use crate::case::Case;
 use crate::diagnose::Leg;
@@ -12,7 +13,7 @@ use crate::inventory::{Side, Site};
 use crate::observation::Space;
 use crate::query::{Answer, Query};
 use crate::runtime::{Container, NetworkMode, RunState, Selector};
-use crate::{Cause, Direction, Place, Step, StepKind};
+use crate::{Cause, Direction, Place, Step, StepKind, lan};
 
 /// The most other hosts to ask for a name that no record has.
 const MAX_SEARCHED_HOSTS: usize = 16;
@@ -185,10 +186,22 @@ impl Found {
             RunState::FailedToStart(error) => match self.port_collision(case) {
                 Some((port, other)) => fail(&format!("failed to start, and {other} publishes its port {port}"))
                     .note(error)
-                    .with_fix(format!("Recreate {name} with another port of the host, or stop {other}")),
+                    .with_fix(self.avoid_collision(case, port, &other)),
                 None => fail("failed to start").note(error).with_fix("Correct that error, and start it again"),
             },
         })
+    }
+
+    /// Returns the fix for a `port` of the host that `other` has. On a LAN, the web port needs no mapping.
+    fn avoid_collision(&self, case: &Case<'_>, port: u16, other: &str) -> String {
+        let Container { name, networks, .. } = &self.container;
+        let is_on_lan = lan::networks(case).any(|network| networks.contains(&network.name));
+        match self.container.target_of(PortProtocol::Tcp, port) {
+            Some(target) if is_on_lan && port == Scheme::of_port(target).default_port() => {
+                format!("Replace that mapping of {name} with the label trunkline.port={target}, and recreate it")
+            }
+            _ => format!("Recreate {name} with another port of the host, or stop {other}"),
+        }
     }
 
     /// Returns a port of the host that this container needs, and the running container that has it.

@@ -225,7 +225,8 @@ impl Leg<'_> {
     }
 }
 
-/// Tests what a simulated request skips: that only the container has its address, and that the switch passes its frames.
+/// Tests what a simulated request skips: that only the container has its address, and that the switch passes its
+/// frames.
 pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
     let at = reply.trail.first()?.at;
     if let Some(step) = interface::chain(reply, at).or_else(|| address::duplicate(reply.case, reply.round, reply.from))
