@@ -35,7 +35,10 @@ export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
           <button className="button" onClick={() => openExplain(item.slug, "")}>
             <Route /> Explain from here
           </button>
-          <button className="button" onClick={() => openExplain("", item.slug)}>
+          <button
+            className="button"
+            onClick={() => openExplain("", (item.kind === "endpoint" && item.data.urls[0]) || item.slug)}
+          >
             Explain to here
           </button>
         </div>

@@ -15,14 +15,17 @@ import { PanelHeader } from "./Sections";
 
 const MAX_SUGGESTIONS = 12;
 
+const isUrl = (text: string) => text.includes("://");
+
 /** Splits `web:80/udp` into a name and a port. An IPv6 address has a port only if it is in brackets. */
 function splitPort(text: string): [string, string] {
+  if (isUrl(text)) return [text, ""];
   const [, bracketed, plain, port = ""] = text.match(/^(?:\[(.+)\]|([^:]+)):([^:]+)$/) ?? [];
   return [bracketed ?? plain ?? text, port];
 }
 
 function joinPort(name: string, port: string): string {
-  if (!port || splitPort(name)[1]) return name;
+  if (!port || isUrl(name) || splitPort(name)[1]) return name;
   return name.includes(":") && !name.startsWith("[") ? `[${name}]:${port}` : `${name}:${port}`;
 }
 
@@ -69,12 +72,17 @@ function ExplainForm({ cluster, from, to }: Props) {
     <form ref={form} className="explain-form" onSubmit={submit}>
       <label className="field">
         <span>From</span>
-        <input {...field("source")} required list="sources" placeholder="Container, host or address" />
+        <input
+          {...field("source")}
+          required={!isUrl(destination)}
+          list="sources"
+          placeholder={isUrl(destination) ? "A device on the LAN" : "Container, host or address"}
+        />
       </label>
       <IconButton icon={ArrowUpDown} label="Swap source and destination" onClick={swap} />
       <label className="field">
         <span>To</span>
-        <input {...field("destination")} required list="destinations" placeholder="Name or address" />
+        <input {...field("destination")} required list="destinations" placeholder="URL, name or address" />
       </label>
       <label className="field port">
         <span>Port</span>
@@ -121,7 +129,8 @@ function Outcome() {
   return (
     <p className="section muted">
       Trunkline follows a probe through each route, interface, tunnel and firewall on the path, and shows where it
-      stops. It changes nothing. Without a port, the probe is a ping.
+      stops. It changes nothing. Without a port, the probe is a ping. To find out why a URL does not open, enter only
+      that.
     </p>
   );
 }
