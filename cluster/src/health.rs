@@ -313,6 +313,10 @@ impl StoreMonitor for Node {
         self.state().host.revoked
     }
 
+    fn is_member(&self, host: &HostId) -> bool {
+        self.state().directory.members.iter().any(|member| member.id == *host)
+    }
+
     fn is_client(&self) -> bool {
         let state = self.state();
         // A member stays a key holder while it is rebuilt.

@@ -141,6 +141,9 @@ pub trait StoreMonitor: std::fmt::Debug + Send + Sync {
 
     /// Returns whether this host is a client, or joined as one that cannot become a member.
     fn is_client(&self) -> bool;
+
+    /// Returns whether `host` runs one of the servers.
+    fn is_member(&self, host: &model::HostId) -> bool;
 }
 
 /// The name and addresses that a host advertises to the cluster.

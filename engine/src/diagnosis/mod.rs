@@ -37,6 +37,7 @@ use crate::diagnosis::peer_tunnels::Tunnels;
 use crate::managers::board::outcome::{Fault, Outcome};
 use crate::managers::dhcp::server_check;
 use crate::managers::set::Managers;
+use crate::views::hosts;
 
 /// A handle to the board and to the engine's part of the tests. A test is identified by its name, and its subjects by
 /// IDs of its own choice.
@@ -145,6 +146,15 @@ impl Diagnosis<'_> {
     /// Returns whether one of Docker's networks on this host uses `network`.
     pub fn is_in_docker(self, network: &NetworkId) -> bool {
         self.cx.registry.lock().runtimes.bindings.values().any(|binding| binding.network == *network)
+    }
+
+    /// Lists the hosts that have endpoints on any network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be read.
+    pub fn hosts_with_endpoints(self) -> Result<BTreeSet<HostId>, Error> {
+        hosts::hosts_with_endpoints(self.cx)
     }
 
     /// Returns the number of endpoints on this host.

@@ -136,8 +136,11 @@ impl Registry {
     }
 
     /// Returns whether a host was shut down cleanly, and no local container shares a network with those that it ran.
+    /// A client that fell silent without containers, such as a sleeping laptop, counts too.
     pub(crate) fn is_stopped(&self, known: &HostState) -> bool {
-        let Some(shutdown) = &known.host.shutdown else { return false };
+        let Some(shutdown) = &known.host.shutdown else {
+            return known.is_idle == Some(true) && known.liveness.is_down();
+        };
         known.missing_since.is_some() && shutdown.networks.iter().all(|network| self.endpoints.count_on(network) == 0)
     }
 

@@ -1,16 +1,18 @@
 //! Lists the hosts of the cluster and reports their problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::view::{Finding, HostState as HostStatus, HostView};
 use model::{FindingCode, HostId, Problem, Subject};
 
+use crate::Error;
 use crate::cluster::hosts::host_state::HostState;
 use crate::cluster::hosts::liveness::Liveness;
 use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::registry::Registry;
+use crate::schema::access;
 
 /// Time after a host loses its lease before its absence is reported as a problem.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
@@ -76,6 +78,11 @@ fn registration_problem(state: &HostState, name: &str) -> Option<Problem> {
 /// Lists the hosts of the cluster, sorted by name.
 pub(crate) fn list_hosts(cx: &Context) -> Vec<HostView> {
     host_views(cx, &cx.records.unwatched_endpoints())
+}
+
+/// Returns the hosts that have endpoints in the store.
+pub(crate) fn hosts_with_endpoints(cx: &Context) -> Result<BTreeSet<HostId>, Error> {
+    Ok(access::stored_endpoints(&*cx.store)?.into_iter().map(|endpoint| endpoint.host).collect())
 }
 
 /// Builds the hosts' views. `unwatched` holds the endpoints of networks that this host does not watch.

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::request::EndpointSpec;
-use model::view::HostState;
-use model::{ErrorCode, FindingCode};
+use model::view::{Finding, HostState};
+use model::{ErrorCode, FindingCode, HostId};
 use testkit::until;
-use trunkline_engine::{Gossip, Kind};
+use trunkline_engine::{Gossip, Kind, StoreMonitor};
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition, TTL, TestHost};
@@ -82,6 +82,59 @@ fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     b.start();
     until("b is alive again", || status(a, b) == Some(HostState::Alive) && a.has_peer("n", &d0));
     cluster.converge("n");
+}
+
+/// A healthy managed store whose only member is this host.
+#[derive(Debug)]
+struct OnlyMember;
+
+impl StoreMonitor for OnlyMember {
+    fn local_findings(&self) -> Vec<Finding> {
+        Vec::new()
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        Vec::new()
+    }
+
+    fn lost_voters(&self) -> Vec<HostId> {
+        Vec::new()
+    }
+
+    fn nat(&self) -> Option<std::net::IpAddr> {
+        None
+    }
+
+    fn is_removed(&self) -> bool {
+        false
+    }
+
+    fn is_client(&self) -> bool {
+        false
+    }
+
+    fn is_member(&self, _: &HostId) -> bool {
+        false
+    }
+}
+
+#[test]
+fn silent_client_is_a_fault_only_if_it_has_containers() {
+    let cluster = Cluster::new(3);
+    let [member, server, laptop] = &cluster.hosts[..] else { unreachable!() };
+    member.stop();
+    *member.store_monitor.lock().unwrap() = Some(Arc::new(OnlyMember));
+    member.start();
+    until!(member.store_reachable());
+    cluster.overlay("n", NET, &[]);
+    server.attach("n", "db").unwrap();
+    until!(server.is_published());
+
+    server.stop();
+    laptop.stop();
+    until!(status(member, server) == Some(HostState::Failed) && status(member, laptop) == Some(HostState::Stopped));
+    let found = member.engine().check().unwrap();
+    assert_eq!(Vec::from_iter(found.iter().map(|finding| &finding.name)), [&server.name]);
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! The routes for network policy. A change returns once every host has reported whether it is in force.
 
+use std::cell::LazyCell;
 use std::time::Duration;
 
 use axum::extract::State;
+use model::ErrorCode;
 use policy::view::{ApplyPolicies, HostEnforcement, PoliciesChanged, RemovePolicies};
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +51,7 @@ pub(crate) async fn remove(State(app): State<App>, payload: Payload) -> ApiResul
 }
 
 /// Has every host enforce the current policies, and adds the outcomes to `changed`.
-fn enforce(app: &App, changed: PoliciesChanged) -> PoliciesChanged {
+fn enforce(app: &App, mut changed: PoliciesChanged) -> PoliciesChanged {
     let policies = app.engine.policies();
     let query = EnforceQuery { generation: policies.generation() };
 
@@ -58,7 +60,14 @@ fn enforce(app: &App, changed: PoliciesChanged) -> PoliciesChanged {
     let mut hosts = vec![HostEnforcement { host: policies.host_name().to_owned(), problem: local }];
 
     let others = app.engine.cached_hosts().into_iter().filter(|host| !host.this).collect();
+    let occupied = LazyCell::new(|| app.engine.diagnosis().hosts_with_endpoints());
     for (host, result) in remote::call_each(app, others, &query, TIMEOUT) {
+        let is_offline = result.as_ref().is_err_and(|error| error.code == ErrorCode::ClusterUnreachable);
+        if is_offline && occupied.as_ref().is_ok_and(|occupied| !occupied.contains(&host.id)) {
+            let name = &host.name;
+            changed.warnings.push(format!("{name} is unreachable, but has no containers; it gets the change later"));
+            continue;
+        }
         hosts.push(HostEnforcement { host: host.name, problem: result.err().map(|error| error.message) });
     }
 

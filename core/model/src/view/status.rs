@@ -150,7 +150,8 @@ pub enum HostState {
     /// The host's store lease has expired, and it does not respond to probes. Its endpoints are removed from the
     /// forwarding tables until it recovers.
     Failed,
-    /// The host was shut down cleanly, and nothing on this host depends on it.
+    /// The host was shut down cleanly and nothing on this host depends on it, or it is a managed cluster's client that
+    /// has no containers and does not respond.
     Stopped,
 }
 

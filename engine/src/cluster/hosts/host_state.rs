@@ -15,6 +15,8 @@ pub(crate) struct HostState {
     pub(crate) missing_since: Option<Instant>,
     /// Changed only by [`Registry::judge_host`](crate::registry::Registry::judge_host).
     pub(crate) liveness: Liveness,
+    /// Whether the host is a client that had no endpoints when it fell silent. Looked up once for each absence.
+    pub(crate) is_idle: Option<bool>,
 }
 
 impl HostState {

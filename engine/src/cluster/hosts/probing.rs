@@ -15,6 +15,7 @@ use crate::context::events::EventKind;
 use crate::context::{Context, threads};
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
+use crate::schema::access;
 
 /// Minimum interval between rounds.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(50);
@@ -92,10 +93,11 @@ fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<Suspect> {
                 false
             }
             Lease::Expired => true,
-            // Until then, the result matters only for DNS. Echo requests alone would misjudge a host that drops them.
+            // Until then, the result matters only for DNS and for sleeping hosts.
+            // Echo requests alone would misjudge a host that drops them.
             Lease::Missing | Lease::Unverified => {
                 let has_endpoints = registry.remote.networks_of(id).next().is_some();
-                known.liveness.is_down() || (has_endpoints && cx.queries.is_attached())
+                known.liveness.is_down() || ((has_endpoints || may_be_asleep(cx, known)) && cx.queries.is_attached())
             }
         };
         if is_suspect {
@@ -158,13 +160,41 @@ fn choose(mut suspects: Vec<Suspect>, probed: &mut BTreeMap<HostId, Probed>, rou
     chosen
 }
 
+/// Returns whether a host of a managed cluster has been missing for a while, and the reason has yet to be looked up.
+fn may_be_asleep(cx: &Context, known: &HostState) -> bool {
+    let is_absent = known.missing_since.is_some_and(|since| since.elapsed() > cx.config.lease_ttl / 3);
+    is_absent && cx.config.store_monitor.is_some() && known.host.shutdown.is_none() && known.is_idle.is_none()
+}
+
+/// Finds out whether anything depends on a silent host. It may have endpoints on networks that are not watched.
+fn look_up_idleness(cx: &Context, id: &HostId) {
+    let Some(before) = cx.registry.lock().hosts.get(id).cloned() else { return };
+    let is_client = cx.config.store_monitor.as_ref().is_some_and(|monitor| !monitor.is_member(id));
+    let has_endpoints = cx.registry.lock().remote.networks_of(id).next().is_some();
+    if !is_client || !may_be_asleep(cx, &before) || has_endpoints || cx.records.outage().is_some() {
+        return;
+    }
+
+    // After a failure, the host is reported until its next probe.
+    let Ok(endpoints) = access::stored_endpoints(&*cx.store) else { return };
+    if let Some(known) = cx.registry.lock().hosts.get_mut(id)
+        && known.missing_since == before.missing_since
+    {
+        known.is_idle = Some(endpoints.iter().all(|endpoint| endpoint.host != *id));
+    }
+}
+
 /// Records the result of a probe. The lease is read afterward, because the host may have registered meanwhile.
 fn record_probe(cx: &Context, cluster: &ClusterRecords, id: &HostId, responds: bool) {
+    if !responds {
+        look_up_idleness(cx, id);
+    }
+
     let state = cluster.reachability.state();
     let mut registry = cx.registry.lock();
     let Some(known) = registry.hosts.get(id).cloned() else { return };
     let has_changed = registry.judge_host(id, lease_of(cx, &state, &known), Some(responds));
-    let is_expected = registry.is_stopped(&known);
+    let is_expected = registry.hosts.get(id).is_some_and(|judged| registry.is_stopped(judged));
     drop(registry);
 
     if has_changed && !known.has_failed() && !is_expected {

@@ -20,7 +20,7 @@ pub(super) fn known_host_put(registry: &mut Registry, event: &Event, value: &[u8
                 known.host.shutdown = host.shutdown;
             } else {
                 let missing_since = Some(Instant::now());
-                registry.put_host(HostState { host, missing_since, liveness: Liveness::Disconnected });
+                registry.put_host(HostState { host, missing_since, liveness: Liveness::Disconnected, is_idle: None });
             }
         }
         Err(error) => keys::log_invalid_record(&error),
@@ -58,7 +58,7 @@ pub(super) fn host_put(registry: &mut Registry, event: &Event, value: &[u8], cha
     let liveness = known.map_or(Liveness::Alive, |h| h.liveness);
     let is_doubtful = liveness == Liveness::Silent && known.is_some_and(|h| h.host.registered == host.registered);
     let has_moved = known.is_some_and(|h| h.host.vtep != host.vtep);
-    registry.put_host(HostState { host, missing_since: None, liveness });
+    registry.put_host(HostState { host, missing_since: None, liveness, is_idle: None });
     registry.judge_host(&id, if is_doubtful { Lease::Unverified } else { Lease::Held }, None);
     if has_moved {
         registry.changes.publish(Change::Host(id));

@@ -92,7 +92,12 @@ fn host_inside_the_egress_subnet_is_reported() {
     let vtep = host.engine.endpoints()[0].egress.as_ref().unwrap().addresses[0].addr();
     let id = model::HostId::from_entropy([7; 32]);
     let other = model::Host { id, name: "other".into(), vtep, ..crate::interfaces::host_ip::local_host_record(cx) };
-    cx.registry.lock().put_host(HostState { host: other, missing_since: None, liveness: Liveness::Alive });
+    cx.registry.lock().put_host(HostState {
+        host: other,
+        missing_since: None,
+        liveness: Liveness::Alive,
+        is_idle: None,
+    });
     assert!(codes(&host).contains(&FindingCode::EgressSubnetConflict), "{:?}", codes(&host));
 }
 
@@ -103,7 +108,7 @@ fn host_whose_lease_has_long_expired_is_reported() {
     let id = model::HostId::from_entropy([7; 32]);
     let other = model::Host { id, name: "other".into(), ..crate::interfaces::host_ip::local_host_record(cx) };
     let missing_since = std::time::Instant::now().checked_sub(Duration::from_secs(20));
-    cx.registry.lock().put_host(HostState { host: other, missing_since, liveness: Liveness::Alive });
+    cx.registry.lock().put_host(HostState { host: other, missing_since, liveness: Liveness::Alive, is_idle: None });
     assert!(codes(&host).contains(&FindingCode::HostDaemonUnreachable), "{:?}", codes(&host));
 }
 
