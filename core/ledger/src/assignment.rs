@@ -72,6 +72,9 @@ impl Holder {
             Some(_) => container.name.as_ref().or(aliases.first()).or(name),
             None => name.filter(|name| !is_generated(name.as_str())).or(container.name.as_ref()),
         };
+        // The test container of `setup` never returns, so it is not one of those that Docker may start again.
+        let is_test = name.is_some_and(|name| name.as_str().starts_with(model::setup::CONTAINER_PREFIX));
+        let runtime = if is_test { None } else { runtime };
         let name = name.filter(|name| !is_generated(name.as_str())).cloned();
         let ifname = owner.map(|owner| owner.ifname.clone()).unwrap_or_default();
         let container = Container { name, hostname: None, ..container.clone() };

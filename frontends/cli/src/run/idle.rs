@@ -54,6 +54,10 @@ impl IdleContainer {
         container.resolv_conf = Some(resolv_conf);
         Ok(container)
     }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.job.request.pid
+    }
 }
 
 impl Drop for IdleContainer {

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::runtime::{self, Presence, Runtime, RuntimeNetwork};
+use super::{image, service};
 use crate::error::Error;
 
 /// The time that Docker gets for a request. It looks for a missing plugin for 15 seconds.
@@ -164,6 +165,41 @@ impl Docker {
         removed.map_err(failed(&format!("remove Docker network {name}")))
     }
 
+    /// Imports the test image from `archive`, starts the container `name` from it, and returns its process ID.
+    pub(super) fn start_service(&self, name: &str, network: &str, archive: &[u8]) -> Result<u32, Error> {
+        // An earlier run may have been killed.
+        self.remove_service(name)?;
+        let import = format!("/images/create?fromSrc=-&repo={}", image::NAME);
+        self.exchange(&Method::POST, &import, archive).map_err(failed("import the test image into Docker"))?;
+
+        let definition = json!({
+            "Image": image::NAME,
+            "Cmd": [image::PROGRAM],
+            "Labels": { model::web::PORT_LABEL: service::PORT.to_string() },
+            "HostConfig": { "NetworkMode": network },
+        });
+        self.run(name, &definition).map_err(failed("start a test container with Docker"))
+    }
+
+    fn run(&self, name: &str, definition: &Value) -> io::Result<u32> {
+        self.send::<Value>(&Method::POST, &format!("/containers/create?name={name}"), definition)?;
+        self.exchange(&Method::POST, &format!("/containers/{name}/start"), &[])?;
+        let details: Value = self.get(&format!("/containers/{name}/json"))?;
+        Ok(u32::deserialize(&details["State"]["Pid"])?)
+    }
+
+    /// Removes the container `name` and the test image, if they exist.
+    pub(super) fn remove_service(&self, name: &str) -> Result<(), Error> {
+        for path in [format!("/containers/{name}?force=true"), format!("/images/{}?force=true", image::NAME)] {
+            if let Err(error) = self.exchange(&Method::DELETE, &path, &[])
+                && error.kind() != ErrorKind::NotFound
+            {
+                return Err(failed(&format!("remove Docker container {name} and its image"))(error));
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the containers that were on a network called `name` that is not among the current `networks`.
     pub(super) fn stranded_containers(&self, name: &str, networks: &[RuntimeNetwork]) -> Result<Vec<Stranded>, Error> {
         let containers: Vec<Container> =
@@ -219,11 +255,14 @@ impl Docker {
 
     /// Sends a request. An empty response is parsed as `null`.
     fn send<T: DeserializeOwned>(&self, method: &Method, path: &str, body: &Value) -> io::Result<T> {
+        let response = self.exchange(method, path, body.to_string().as_bytes())?;
+        Ok(serde_json::from_str(if response.trim().is_empty() { "null" } else { &response })?)
+    }
+
+    fn exchange(&self, method: &Method, path: &str, body: &[u8]) -> io::Result<String> {
         let stream = UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-
-        let response = io::read_to_string(api::request(stream, method, path, body.to_string().as_bytes())?)?;
-        Ok(serde_json::from_str(if response.trim().is_empty() { "null" } else { &response })?)
+        io::read_to_string(api::request(stream, method, path, body)?)
     }
 }
 

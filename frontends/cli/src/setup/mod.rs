@@ -1,11 +1,12 @@
 //! `trunkline setup`: creates a LAN network, tests it, and adds it to each container runtime.
 //!
 //! [`definition`] chooses the network's settings, and [`trial`] tests them with a temporary container. [`docker`] and
-//! [`podman`] then get networks that refer to it. [`changes`] undoes all of that after a failure or a signal.
+//! [`podman`] then get networks that refer to it, and [`service`] opens the URL of a container of theirs. [`changes`]
+//! undoes all of that after a failure or a signal.
 //!
 //! Setup is a client of the ordinary API. Trunkline owns the network and the runtimes only refer to it, so `docker
-//! network prune` costs no lease or address. Setup fails only if the network is useless, without a lease or a gateway,
-//! and otherwise warns.
+//! network prune` costs no lease or address. Setup fails only if the network is useless, without a lease, a gateway or
+//! a working URL, and otherwise warns.
 //!
 //! It writes no CNI configuration. containerd and CRI-O use the first file in their directory, so any new one would
 //! become a node's default network whenever the real one is missing.
@@ -13,10 +14,12 @@
 mod changes;
 mod definition;
 mod docker;
+mod image;
 mod podman;
 mod remedy;
 mod report;
 mod runtime;
+mod service;
 mod trial;
 
 use std::collections::BTreeMap;
@@ -193,7 +196,10 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
         changes.check_signals()?;
         add_to_runtime(args, installed, &network, changes, &mut report)?;
     }
-    drop(trial);
+    if let Some(trial) = trial {
+        changes.check_signals()?;
+        trial.finish(args, session, &runtimes, &mut report)?;
+    }
     changes.check_signals()?;
 
     // This comes last, because it cannot be undone.

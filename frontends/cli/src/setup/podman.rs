@@ -9,6 +9,7 @@ use model::view::NetworkView;
 use serde::Deserialize;
 
 use super::runtime::{self, Presence, Runtime, RuntimeNetwork};
+use super::{image, service};
 use crate::error::Error;
 
 /// The first version that supports netavark plugins.
@@ -92,12 +93,34 @@ pub(super) fn remove_network(name: &str) -> Result<(), Error> {
     podman(&["network", "rm", name]).map(drop)
 }
 
+/// Imports the test image from `archive`, starts the container `name` from it, and returns its process ID.
+pub(super) fn start_service(name: &str, network: &str, archive: &[u8]) -> Result<u32, Error> {
+    podman_with_input(&["import", "--quiet", "-", image::NAME], archive)?;
+    let network = format!("--network={network}:web_port={}", service::PORT);
+    let run = ["run", "--detach", "--replace", "--stop-timeout=0", "--pull=never"];
+    podman(&[run, ["--name", name, &network, image::NAME, image::PROGRAM]].concat())?;
+
+    let pid = podman(&["container", "inspect", "--format", "{{.State.Pid}}", name])?;
+    pid.parse()
+        .map_err(|_| super::failure(ErrorCode::RuntimeUnavailable, format!("Podman reports the process ID {pid:?}")))
+}
+
+/// Removes the container `name` and the test image, if they exist.
+pub(super) fn remove_service(name: &str) -> Result<(), Error> {
+    podman(&["rm", "--force", "--ignore", name])?;
+    podman(&["rmi", "--ignore", image::NAME]).map(drop)
+}
+
 /// How long Podman may take. Its first command after a boot refreshes the state of all containers.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs Podman, and returns its output.
 fn podman(arguments: &[&str]) -> Result<String, Error> {
-    let reason = match kernel::child::output(Command::new("podman").args(arguments), &[], TIMEOUT) {
+    podman_with_input(arguments, &[])
+}
+
+fn podman_with_input(arguments: &[&str], input: &[u8]) -> Result<String, Error> {
+    let reason = match kernel::child::output(Command::new("podman").args(arguments), input, TIMEOUT) {
         Ok(output) if output.status.success() => return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: ").to_owned(),
         Err(error) => error.to_string(),

@@ -132,6 +132,10 @@ impl Report {
         let mut lines = vec![("LAN", self.lan())];
         if let Some(test) = &self.test {
             lines.push(("Test", describe_test(test)));
+            if let Some(service) = &test.service {
+                let product = service.runtime.product_name();
+                lines.push(("URL", format!("a {product} container answered on port 80 of its .local name")));
+            }
         }
         lines.push(("Ports", PORTS.into()));
 

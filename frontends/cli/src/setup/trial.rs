@@ -1,4 +1,5 @@
 //! Tests a network with a temporary container, which gets a real lease and is then probed by `trunkline check`.
+//! It then acts as a device on the LAN, and opens the URL of a [`service`].
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
@@ -6,10 +7,12 @@ use std::time::{Duration, Instant};
 use api::{Client, call};
 use ipnet::IpNet;
 use model::view::{EndpointView, Finding, NetworkView};
-use model::{FindingCode, Subject};
+use model::{ErrorCode, FindingCode, Runtime, Subject};
 use serde::Serialize;
 
 use super::report::Report;
+use super::runtime::Installed;
+use super::service::{self, Visitor};
 use super::{Args, remedy};
 use crate::cluster::with_progress;
 use crate::error::Error;
@@ -38,11 +41,22 @@ pub(super) struct TestResult {
     pub(super) dhcp_server: Option<Ipv4Addr>,
     /// Whether `trunkline check` had nothing to report about the network.
     pub(super) check_passed: bool,
+    /// The runtime's own container, if its URL has opened.
+    pub(super) service: Option<OpenedService>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct OpenedService {
+    pub(super) runtime: Runtime,
+    url: String,
 }
 
 /// A test that has succeeded. Dropping it removes the container and releases its lease.
 pub(super) struct Trial {
     _container: IdleContainer,
+    name: String,
+    /// The container as a client, unless the network's settings or a reported problem rule out a URL.
+    visitor: Option<Visitor>,
 }
 
 impl Trial {
@@ -78,13 +92,68 @@ impl Trial {
         if findings.iter().any(|finding| finding.code.is_fault()) {
             report.warnings.push("the test is incomplete; hint: fix the problems above, and repeat the setup".into());
         }
+
+        let has_dns = findings.iter().all(|finding| finding.code != FindingCode::DnsNotRunning);
+        let has_urls = has_dns && network.settings.mdns && !network.internal;
+        let mut visitor = None;
+        if has_urls && !daemon.send(&call::policies())?.is_empty() {
+            report.notes.push("No URL was tested, because a network policy may forbid it.".into());
+        } else if has_urls {
+            visitor = endpoint.ips().find(IpAddr::is_ipv4).map(|address| Visitor { pid: container.pid(), address });
+        }
+
         report.test = Some(TestResult {
             addresses: [endpoint.addresses, endpoint.advertised].concat(),
             dhcp_server: endpoint.lease.map(|lease| lease.server),
             check_passed: findings.is_empty(),
+            service: None,
         });
-        Ok(Self { _container: container })
+        Ok(Self { _container: container, name, visitor })
     }
+
+    /// Tests the URL of a container of the first runtime that has just got the network, or else of the first one.
+    pub(super) fn finish(
+        self,
+        args: &Args,
+        session: &Session,
+        runtimes: &[Installed],
+        report: &mut Report,
+    ) -> Result<(), Error> {
+        let installed = runtimes.iter().find(|installed| installed.network.is_none()).or(runtimes.first());
+        let Some(Installed { runtime, .. }) = installed else { return Ok(()) };
+        let Some((visitor, test)) = self.visitor.as_ref().zip(report.test.as_mut()) else { return Ok(()) };
+
+        // Another digit gives the container its own DHCP identity, and a name that still counts as generated.
+        let name = format!("{}0", self.name);
+        let activity = format!("Opening the URL of a {} container", runtime.kind().product_name());
+        let is_hopeless = || stopped_dns_server(session).is_some();
+        let result = with_progress(&activity, || service::prove(runtime, &args.name, &name, visitor, &is_hopeless));
+        if result.is_err()
+            && let Some(cause) = stopped_dns_server(session)
+        {
+            test.check_passed = false;
+            report.warnings.push(cause.message());
+            return Ok(());
+        }
+
+        match result {
+            Ok(url) => test.service = Some(OpenedService { runtime: runtime.kind(), url }),
+            Err(error @ Error::Setup { code: ErrorCode::Unsupported, .. }) => report.warnings.push(error.to_string()),
+            // Stopped containers need the network in any case.
+            Err(error) if runtimes.iter().any(|installed| !installed.stranded.is_empty()) => {
+                test.check_passed = false;
+                report.warnings.push(error.to_string());
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the finding that the DNS server is not running. A daemon that has just started does not report that yet.
+fn stopped_dns_server(session: &Session) -> Option<Finding> {
+    let status = session.daemon().ok()?.send(&call::status()).ok()?;
+    status.degraded.into_iter().find(|finding| finding.code == FindingCode::DnsNotRunning)
 }
 
 /// Returns the endpoint of the container `name`. If the LAN has IPv6, waits briefly until the container has it too.
@@ -113,9 +182,10 @@ fn concerns(finding: &Finding, network: &NetworkView, container: &str) -> bool {
     }
     match finding.object {
         Subject::Network => finding.name == network.name,
-        Subject::Parent => finding.name == network.parent,
+        Subject::Parent | Subject::Link => finding.name == network.parent,
         Subject::Endpoint => finding.name == container,
         Subject::Host => finding.code == FindingCode::ConfigurationDrift,
+        Subject::Check => finding.code == FindingCode::CheckInconclusive,
         _ => false,
     }
 }
