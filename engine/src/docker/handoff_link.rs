@@ -25,6 +25,9 @@ use crate::port_filter::protect;
 use crate::registry::Registry;
 use crate::{Error, endpoints};
 
+/// The time after `Join` within which a link that has left the host should have been found in its sandbox.
+const MOVE_TIME: Duration = Duration::from_secs(10);
+
 /// Creates the endpoint's link in the host's namespace if it does not exist, and returns its name.
 pub(super) fn ensure_link(
     cx: &Context,
@@ -332,8 +335,28 @@ fn lower_overlay_mtu(
     Ok(())
 }
 
-/// Reports a live handoff endpoint whose link is missing or cannot be inspected.
+/// Reports a link that the runtime has taken, but that has not been found in any sandbox.
+fn check_staged(cx: &Context, endpoint: &Endpoint) -> Option<Finding> {
+    let age = cx.registry.lock().runtimes.stage_age(&endpoint.id);
+    if age < MOVE_TIME.min(cx.config.runtime_grace_period) || links::staged_link(cx, &endpoint.id).ok()?.is_some() {
+        return None;
+    }
+
+    let name = endpoint.container.name.as_ref();
+    let restart = name.map_or_else(|| "restart the container".into(), |name| format!("run `docker restart {name}`"));
+    let message = format!(
+        "the endpoint never became ready: Docker took its interface, but the daemon cannot find it, so its port \
+         mappings, DNS and host access are missing; hint: {restart}; if that does not help, let the daemon see \
+         Docker's processes and mounts"
+    );
+    Some(findings::endpoint_finding(FindingCode::EndpointNotReady, endpoint, message))
+}
+
+/// Reports a handoff endpoint whose link is missing or cannot be inspected.
 pub(crate) fn check_handoff(cx: &Context, network: &Network, endpoint: &Endpoint, stage: Stage) -> Option<Finding> {
+    if stage == Stage::Staged {
+        return check_staged(cx, endpoint);
+    }
     // In the other stages, the link does not exist yet, or the runtime may be moving it.
     if stage != Stage::Live {
         return None;
@@ -480,6 +503,19 @@ mod tests {
         assert_eq!(host.namespaces(), 1);
         host.engine.delete_endpoint(&endpoint).unwrap();
         assert_eq!(host.namespaces(), 0);
+    }
+
+    #[test]
+    fn link_that_left_the_host_for_an_unknown_sandbox_is_reported() {
+        let host = host_with_old_handoff(Stage::Staged, false);
+        let cx = &host.engine.cx;
+        let endpoint = cx.registry.lock().endpoints.values().next().unwrap().clone();
+        let (network, _) = cx.registry.lock().endpoint_with_network(&endpoint.id).unwrap();
+        ensure_link(cx, &network, &endpoint, None).unwrap();
+        assert_eq!(check_handoff(cx, &network, &endpoint, Stage::Staged), None);
+
+        cx.kernel.apply(&Netns::Host, LinkTag::of(endpoint.id.as_str()), &[Op::DelLink]).unwrap();
+        assert_eq!(check_handoff(cx, &network, &endpoint, Stage::Staged).unwrap().code, FindingCode::EndpointNotReady);
     }
 
     #[test]

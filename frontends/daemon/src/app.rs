@@ -41,6 +41,8 @@ pub(crate) struct App {
     pub(crate) managed: Option<Arc<cluster::Managed>>,
     /// The state of `trunkline expose`, or `None` if the router is used without the daemon.
     pub(crate) exposer: Option<Arc<Exposer>>,
+    /// The lookups in Docker, or `None` if they are disabled.
+    pub(crate) docker: Option<Arc<crate::docker::names::DockerNames>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) topology: Arc<crate::topology::Cache>,
     pub(crate) responders: Arc<Mutex<Responders>>,
@@ -127,6 +129,7 @@ impl App {
             membership: None,
             managed: None,
             exposer: None,
+            docker: None,
             metrics: Arc::default(),
             topology: Arc::default(),
             responders: Arc::default(),

@@ -14,6 +14,7 @@ mod notes;
 mod objects;
 pub(crate) mod podman;
 mod starting;
+pub(crate) mod survey;
 pub(crate) mod watch;
 
 use std::collections::BTreeMap;

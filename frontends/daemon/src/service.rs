@@ -386,7 +386,7 @@ fn serve(
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
 
     let (exposer, exposing) = stop_on_error(&engine, crate::expose::start(Arc::clone(&engine), config))?;
-    let base = App::new(engine.clone(), stopping);
+    let base = App { docker: docker_names.clone(), ..App::new(engine.clone(), stopping) };
     let app = App { membership, managed: Some(managed.clone()), exposer: Some(exposer), metrics, ..base };
     stop_on_error(&engine, managed.cluster.start(&engine, remote::Service(app.clone())))?;
     engine.attach_queries(Box::new(remote::EngineQueries(Arc::clone(managed))));

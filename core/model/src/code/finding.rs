@@ -17,6 +17,7 @@ const ATTACHMENT: &[FindingCode] = &[
     FindingCode::NetworkUnsupported,
     FindingCode::AddressConflict,
     FindingCode::DhcpSubnetChanged,
+    FindingCode::EndpointNotReady,
     FindingCode::InterfaceMissing,
     FindingCode::InterfaceModified,
     FindingCode::MacAddressChanged,
@@ -54,6 +55,10 @@ finding_codes! {
         ParentNoCarrier = "parent_no_carrier",
             "The parent interface has no carrier.",
             "Check the cable and the switch port.";
+        ParentAddressLost = "parent_address_lost",
+            "The host has lost its own IPv4 address on the parent interface.",
+            "Apply the host's network configuration again. To move the NIC into a bridge, stop the containers first.",
+            caused_by: [PARENT, &[Self::GatewayUnreachable, Self::DhcpServerUnreachable]];
         MacAddressFiltered = "mac_address_filtered",
             "The gateway responds to the host's MAC address, but not to the MAC addresses of containers.",
             "Allow multiple MAC addresses on the switch port or virtual NIC, or use the ipvlan driver.",
@@ -119,7 +124,11 @@ finding_codes! {
         DhcpLeaseExpired = "dhcp_lease_expired",
             "A DHCP lease expired without a response from the server. The container keeps its address.",
             "Check that the DHCP server is running and reachable. The daemon keeps retrying.",
-            caused_by: [PARENT, &[Self::MacAddressFiltered]];
+            caused_by: [PARENT, &[Self::MacAddressFiltered, Self::GatewayUnreachable, Self::DhcpServerUnreachable]];
+        DhcpGatewayDiffers = "dhcp_gateway_differs",
+            "Containers got another gateway than the host uses, and so may have no internet access.",
+            "Correct the DHCP server's gateway, or turn off a second server. Ignore this if the LAN has two routers.",
+            severity: Warning;
         DhcpRenewalFailed = "dhcp_renewal_failed",
             "The DHCP server rejected a renewal or offered a lease that could not be applied.",
             "Check the server's address pool and reservations. The daemon keeps retrying.";
@@ -139,7 +148,12 @@ finding_codes! {
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
             "A server that resolves the containers' public names is not responding.",
             "Check that it is running and reachable from this host, or replace it.",
-            caused_by: [PARENT, ATTACHMENT, DNS_SERVER, UPLINK, &[Self::DnsLookupFailed]];
+            caused_by: [PARENT, ATTACHMENT, DNS_SERVER, UPLINK, &[Self::DnsLookupFailed, Self::ParentAddressLost]];
+        PublicNamesUnresolved = "public_names_unresolved",
+            "The LAN works, but public names do not resolve, as during an internet outage.",
+            "Check the internet connection. If it works, check the upstream servers of the LAN's DNS server.",
+            severity: Warning,
+            caused_by: [&[Self::GatewayUnreachable, Self::DnsUpstreamUnreachable, Self::ParentAddressLost]];
         HostResolverSilent = "host_resolver_silent",
             "The DNS server that containers inherit from the host does not respond to the host either.",
             "Start that server, or replace it in the host's resolver settings. Ignore this if the site has no DNS.",
@@ -153,7 +167,28 @@ finding_codes! {
             "A container's alias is also the name of another container on the network.",
             "Change the alias or rename the other container.";
 
+        // Services
+        ServiceUnreachable = "service_unreachable",
+            "A service does not accept connections from the LAN on the port of its URL, or on another published port.",
+            "Follow the hint. The program must listen on all addresses, and on the port that the mapping leads to.",
+            caused_by: [PARENT, ATTACHMENT, &[Self::GatewayUnreachable, Self::SidecarStranded]];
+        ContainerNotReady = "container_not_ready",
+            "A container is still starting, is unhealthy or keeps exiting, or a manual start has failed.",
+            "Read the container's log, or the error in the message.",
+            severity: Warning,
+            caused_by: [&[Self::ContainerStartFailed, Self::SidecarStranded]];
+        SidecarStranded = "sidecar_stranded",
+            "A container has no network, because the one whose network it shares was restarted or replaced.",
+            "Restart the container, or recreate it if the other one was replaced.";
+        ContainerBlocksTraffic = "container_blocks_traffic",
+            "A firewall rule, route or setting inside a container stops some of its traffic.",
+            "If that is unintended, follow the hint.",
+            severity: Warning;
+
         // Endpoints and interfaces
+        EndpointNotReady = "endpoint_not_ready",
+            "Docker took a container's interface, but the daemon cannot find it, so its ports and DNS are not set up.",
+            "Restart the container. If the problem persists, let the daemon see Docker's processes and mounts.";
         InterfaceMissing = "interface_missing",
             "A container's interface is missing.",
             "Restart the container if the daemon does not recreate the interface.";
@@ -161,7 +196,7 @@ finding_codes! {
             "A running container lost its interface because this host was removed or its address failed over.",
             "Restart the container, or connect it to the network again.";
         ContainerStartFailed = "container_start_failed",
-            "Docker or Podman could not start a container, because it could not be attached to a network.",
+            "Docker or Podman could not start a container that uses a Trunkline network.",
             "Correct the cause that the message describes, then start the container, or remove it.";
         ExposeFailed = "expose_failed",
             "A service that `trunkline expose` should give a URL has none. Its ports on the host are not affected.",
@@ -259,7 +294,7 @@ finding_codes! {
         HostAccessUnavailable = "host_access_unavailable",
             "This host and a container cannot reach each other although the network has `host_access`.",
             "Follow the hint in the message. The daemon tries again within a minute.",
-            caused_by: [PARENT, ATTACHMENT];
+            caused_by: [PARENT, ATTACHMENT, &[Self::ParentAddressLost]];
         EgressBlocked = "egress_blocked",
             "The host's firewall may drop traffic that leaves an overlay.",
             "Allow forwarding to and from `trunkline-gw`.",
@@ -278,7 +313,7 @@ finding_codes! {
         UnderlayDown = "underlay_down",
             "The interface through which this host reaches the other hosts is down, has no carrier or has no address.",
             "Bring the interface up, and check the cable, the switch port and the `advertise` setting.",
-            caused_by: [PARENT];
+            caused_by: [PARENT, &[Self::ParentAddressLost]];
         HostUnreachable = "host_unreachable",
             "Another host is down, and its containers were removed from the forwarding tables.",
             "Bring the host back online, or remove it with `trunkline cluster remove --force`.",
@@ -409,7 +444,7 @@ finding_codes! {
             "Make sure that the container can become healthy without contacting other machines.",
             severity: Warning;
         CheckInconclusive = "check_inconclusive",
-            "A probe keeps getting no reply, but no fault could be proven.",
+            "A probe keeps getting no reply or a test ran out of time, but no fault could be proven.",
             "Run `trunkline check` again. If the warning persists, follow its hint.",
             severity: Inconclusive;
 

@@ -15,6 +15,9 @@ pub struct CheckReport {
     pub tested: Vec<String>,
     /// Human-readable descriptions of what could not be tested, and why.
     pub untested: Vec<String>,
+    /// Human-readable descriptions of the probes that the configuration rules out, such as those that a policy forbids.
+    #[serde(default)]
+    pub skipped: Vec<String>,
 }
 
 /// A problem or cleanup action reported by `check`, `gc` or `status`.

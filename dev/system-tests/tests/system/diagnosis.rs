@@ -1,11 +1,12 @@
 //! Tests under Docker that every view reports a dead router, and that only real traffic decides what is a fault.
 
-use testkit::{Host, until};
+use testkit::{DnsServer, Host, until};
 
 use crate::background_checks::{await_findings, await_raised, finding_events};
 use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::docker::{self, DockerHost};
 use crate::fixtures::host::ip;
+use crate::fixtures::setup::{self, Setup};
 use crate::fixtures::{advice, views};
 
 const CREATE: &str = "network create -d trunkline-macvlan --ipam-driver trunkline -o parent=eth0";
@@ -97,6 +98,37 @@ fn only_broken_traffic_is_a_fault() {
 }
 
 #[test]
+fn every_service_is_tested_and_the_printed_fix_works() {
+    let (host, router) = setup::home();
+    let _server = setup::dhcp_server(&router, "192.168.1");
+    set_resolv_conf(&host, "nameserver 192.168.1.1");
+    let node = DockerHost::start(&host);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+    assert_eq!(Setup::new().report(&node.daemon, "")["test"]["service"]["runtime"], "docker");
+    assert_eq!(node.docker("ps -aq") + &node.docker("images -q localhost/trunkline-setup"), "");
+
+    for n in 0..9 {
+        node.ok(&format!("run -d --name idle{n} --net lan --ip 192.168.1.5{n} sleep 1000"));
+    }
+    node.start_container("--net lan -p 80:8080 --stop-timeout 0", "vpn");
+    until!(node.ok("check").contains("container_not_ready"));
+    node.docker("run -d --name client --stop-timeout 0 --net container:vpn busybox busybox httpd -f -p 8080");
+    until!(node.ok("check") == "No problems found on this host.");
+    until!(node.ok("check -v").contains("gateway (10)"));
+
+    inside(&node, "vpn", "nft 'table ip f { chain c { type filter hook input priority 0; tcp dport 8080 drop; }; }'");
+    assert_eq!(codes(&node), ["service_unreachable"]);
+
+    node.docker("restart vpn");
+    let report = await_findings(&node.daemon, &["sidecar_stranded"]);
+    node.docker(&advice::arguments(&report, "docker restart client"));
+    await_findings(&node.daemon, &[]);
+
+    ip(&host, "-4 address flush dev eth0");
+    await_findings(&node.daemon, &["parent_address_lost"]);
+}
+
+#[test]
 fn dead_resolver_of_the_host_is_a_warning_unless_the_host_is_offline() {
     let (host, _router) = routed_lan();
     set_resolv_conf(&host, "nameserver 203.0.113.53");
@@ -110,7 +142,7 @@ fn dead_resolver_of_the_host_is_a_warning_unless_the_host_is_offline() {
         Some(check()).filter(|output| output.success() && output.stdout.contains("host_resolver_silent"))
     });
     assert_eq!(output.stdout.matches("host_resolver_silent").count(), 1, "{output}");
-    for expected in ["203.0.113.53", "not everything was tested"] {
+    for expected in ["203.0.113.53", "there are warnings"] {
         assert!(output.stdout.contains(expected), "{output}");
     }
 

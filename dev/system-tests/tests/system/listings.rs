@@ -339,7 +339,7 @@ fn check_status_and_events_report_same_findings() {
     let fixture = TestHost::start(&host);
     fixture.create("-o parent=lan0 --subnet 10.1.0.0/24 lan");
     // An idle network is left out.
-    assert_eq!(fixture.ok("check"), "No problems found on this host.\nTested: configuration");
+    assert_eq!(fixture.ok("check"), "No problems found on this host.");
     for (change, code, hint, state) in
         [("other", "parent_no_carrier", "cable", "no carrier"), ("host", "parent_down", "ip link set lan0 up", "down")]
     {

@@ -10,7 +10,7 @@ use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::setup::{Setup, dhcp_server, filter, home, state};
-use crate::fixtures::{advice, bin_dir};
+use crate::fixtures::{advice, bin_dir, views};
 
 fn address(node: &DockerHost<'_>, container: &str) -> String {
     node.docker(&format!("inspect -f {{{{.NetworkSettings.Networks.lan.IPAddress}}}} {container}"))
@@ -65,6 +65,7 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
     lan.host.run("ip", "link del br0".split(' ')).unwrap();
     assert!(node.docker("network prune --force").contains("lan"));
     node.assert_fails("start web", &["not found"]);
+    assert!(views::of_status(&node.daemon).contains("docker_network_missing"));
     crate::background_checks::await_findings(&node.daemon, &["docker_network_missing"]);
     let restored = setup.report(&node.daemon, "");
     assert_eq!(restored["runtimes"], json!([{"runtime": "docker", "created": true, "reconnected": ["dns", "web"]}]));

@@ -47,6 +47,8 @@ impl Layout {
             (Subject::Host | Subject::Member, Subject::Store)
             | (Subject::Link | Subject::Egress | Subject::Tunnel | Subject::Dns | Subject::Store, _) => true,
             (Subject::Parent, _) => networks.iter().any(|network| self.parents.get(network) == Some(&outer.name)),
+            // The host's own address comes from the same LAN.
+            (Subject::Network, Subject::Link) => self.parents.get(&outer.name) == Some(&inner.name),
             (Subject::Network | Subject::Overlay, _) => networks.contains(&outer.name),
             _ => false,
         }

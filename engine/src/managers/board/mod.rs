@@ -78,9 +78,9 @@ impl Entry {
                 self.failures = REQUIRED_FAILURES;
                 self.faults = vec![fault];
             }
-            Outcome::Doubtful { warning, .. } => {
+            Outcome::Warning(warning) => {
                 self.failures = 1;
-                self.faults = vec![warning.into()];
+                self.faults = vec![warning];
             }
             // A finding that can no longer be verified expires.
             Outcome::Unknown(_) if self.failures > 1 => self.failures -= 1,

@@ -18,15 +18,10 @@ pub enum Outcome {
     Audited(Vec<Finding>),
     /// The test's control failed, for this reason. An earlier finding stays for a while.
     Unknown(String),
-    /// The subject is in use, but cannot be tested for this reason.
+    /// The subject is in use, but its configuration rules out the probe, for this reason.
     Skipped(String),
-    /// Like `Skipped`, but the obstacle is more likely a mistake than intended.
-    Doubtful {
-        /// Why the subject cannot be tested.
-        reason: String,
-        /// The warning to show until the next request repeats the test.
-        warning: Finding,
-    },
+    /// Something does not work, but that may be intended or lie beyond the LAN. It stays until the test is repeated.
+    Warning(Fault),
     /// The subject is idle or gone, promises nothing, or has a more basic problem.
     NotApplicable,
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
 use model::{EndpointId, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass};
+use parking_lot::Mutex;
 
 use crate::Error;
 use crate::context::events::EventKind;
@@ -119,6 +120,14 @@ pub(super) fn describe_silence(lan: &LanInterface, Problem { code, reason, hint 
     model::join_hint(&format!("no DHCP offer received on {}{cause}", lan.parent), hint.as_deref())
 }
 
+fn host_runs_server(cx: &Context) -> bool {
+    // Concurrent callers would take each other's socket for a server's.
+    static TESTING: Mutex<()> = Mutex::new(());
+    let _guard = TESTING.lock();
+    let port = cx.kernel.reserve_port((Ipv4Addr::UNSPECIFIED, dhcp::SERVER_PORT).into(), PortProtocol::Udp);
+    port.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+}
+
 /// Finds the most likely reason that no server responds. With a `gateway`, it tests whether the switch is to blame.
 pub(super) fn silence_problem(cx: &Context, lan: &LanInterface, gateway: Option<IpAddr>) -> Problem {
     let parent = &lan.parent;
@@ -144,8 +153,7 @@ pub(super) fn silence_problem(cx: &Context, lan: &LanInterface, gateway: Option<
         }
     }
 
-    let server_port = cx.kernel.reserve_port((Ipv4Addr::UNSPECIFIED, dhcp::SERVER_PORT).into(), PortProtocol::Udp);
-    let hint = if server_port.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+    let hint = if host_runs_server(cx) {
         format!(
             "a DHCP server runs on this host, but containers cannot reach one that listens on their parent interface \
              {parent}; move it to a macvlan interface on {parent} or into a container, or check the LAN's server"

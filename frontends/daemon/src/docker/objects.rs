@@ -22,6 +22,11 @@ pub(super) struct ContainerSummary {
     #[serde(deserialize_with = "or_empty")]
     names: Vec<String>,
     pub(super) state: String,
+    /// A description such as `Up 2 hours (unhealthy)`.
+    pub(super) status: String,
+    /// A listing has only the network mode.
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) host_config: HostConfig,
     #[serde(rename = "ImageID")]
     pub(super) image: String,
     #[serde(deserialize_with = "or_empty")]
@@ -141,7 +146,7 @@ impl ContainerDetails {
     /// Returns the error of the last start, if Docker should keep the container running but could not attach it.
     pub(super) fn attach_error(&self) -> Option<&str> {
         let ContainerState { status, error, .. } = &self.state;
-        let should_run = !matches!(self.host_config.restart_policy.name.as_str(), "" | "no");
+        let should_run = self.host_config.restarts();
 
         let has_code = model::ErrorCode::ALL.iter().any(|code| error.contains(&format!(" [{code}]")));
         // Docker could not reach the plugin, or could not move its interface.
@@ -203,6 +208,11 @@ pub(super) struct HostConfig {
 }
 
 impl HostConfig {
+    /// Returns whether the container has a restart policy.
+    pub(super) fn restarts(&self) -> bool {
+        !matches!(self.restart_policy.name.as_str(), "" | "no")
+    }
+
     /// Returns whether the container has `CAP_NET_ADMIN` (`TweakCapabilities` in moby).
     pub(super) fn has_net_admin(&self) -> bool {
         let lists = |capabilities: &[String], wanted: &str| {

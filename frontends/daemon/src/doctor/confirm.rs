@@ -1,19 +1,24 @@
 //! Decides whether a container's failed probe is a fault, by having `explain` diagnose the path and probing again.
 
 use std::net::IpAddr;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 use engine::{Culprit, Fault, Outcome};
 use explain::observation::Route;
-use explain::{Cause, Direction, Report, Request, Status, Step};
-use model::FindingCode;
+use explain::{Cause, Direction, Family, Report, Request, Status, Step};
 use model::dns::LAN_IPV4;
+use model::view::Finding;
+use model::{FindingCode, Subject};
 
 use crate::doctor::container::Container;
 use crate::doctor::sender::Sender;
 
-/// The time after which a diagnosis sends no more queries.
+/// The time after which a diagnosis sends no more queries. One that outlasts its check still updates the board.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// The time after which a probe is repeated, even if its diagnosis is still running.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The kind of packet that got no reply, which determines what can excuse the silence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,8 +33,6 @@ pub(super) enum Probe {
     LocalLookup,
     /// A query that needs an upstream server.
     PublicLookup,
-    /// A multicast DNS query, which `explain` does not follow.
-    MulticastLookup,
 }
 
 /// A probe that got no reply.
@@ -62,19 +65,37 @@ impl Container<'_> {
                 None => Outcome::NotApplicable,
             };
         }
-        self.diagnose(failure)
+        self.round.in_turn(self.test, || self.diagnose(failure)).unwrap_or_else(|| self.inconclusive(&failure.message))
     }
 
     fn diagnose(&self, failure: &Failure<'_>) -> Outcome {
-        let may_be_intended = failure.probe != Probe::Arp;
-        if may_be_intended && self.sender().is_locked_down() {
-            return Outcome::Skipped("the container's firewall drops even its own packets".into());
+        // The cause may have been found since the probe was sent.
+        let diagnosis = self.round.diagnosis();
+        if diagnosis.explains(self.test, self.code, Subject::Endpoint, &self.endpoint.name) {
+            return Outcome::NotApplicable;
+        }
+        if self.round.has_concluded(self.test, &self.network.name) {
+            let earlier = diagnosis.faults_of(self.test, self.endpoint.id.as_str()).pop();
+            return earlier.map_or(Outcome::NotApplicable, Outcome::Confirmed);
         }
 
-        let needs_diagnosis = failure.probe != Probe::MulticastLookup;
-        let may_diagnose = needs_diagnosis && self.round.take_diagnosis(self.test);
-        let report =
-            if may_diagnose { crate::explain::run(self.round.app, &failure.request, TIME_LIMIT).ok() } else { None };
+        let may_be_intended = failure.probe != Probe::Arp;
+        if may_be_intended && self.sender().is_locked_down() {
+            return self.blocked("the container's firewall drops even its own packets".into(), None);
+        }
+
+        // `explain` sends IP packets, which an exposed container cannot.
+        let needs_diagnosis = self.endpoint.exposed.is_none();
+        let (report, has_reply) =
+            if needs_diagnosis { self.explain_and_retry(failure) } else { (None, (failure.retry)()) };
+        // Seconds have passed since the first probe, which rules out a busy host and a container that was starting.
+        if has_reply {
+            return Outcome::Passed;
+        }
+        if self.has_stopped() || self.has_lost_end(failure.target) {
+            return Outcome::NotApplicable;
+        }
+
         let is_complete = report.as_ref().is_some_and(|report| !report.partial);
         let step = report.and_then(failed_step);
         if let Some(step) = &step
@@ -82,21 +103,13 @@ impl Container<'_> {
             && is_intended(step)
             && !self.blocks_only_dns(failure, step)
         {
-            return Outcome::Skipped(clause(&step.summary));
-        }
-
-        // Seconds have passed since the first probe, which rules out a busy host and a container that was starting.
-        if (failure.retry)() {
-            return Outcome::Passed;
-        }
-        if self.has_stopped() || self.has_lost_end(failure.target) {
-            return Outcome::NotApplicable;
+            if matches!(step.cause, Some(Cause::PolicyDrop | Cause::EchoIgnored)) {
+                return Outcome::Skipped(clause(&step.summary));
+            }
+            return self.blocked(clause(&step.summary), step.fix.as_deref());
         }
 
         let needs_proof = may_be_intended && needs_diagnosis;
-        if needs_proof && !may_diagnose {
-            return Outcome::Skipped("no response, and not in this run's sample of diagnoses".into());
-        }
         let is_outside = step.as_ref().is_none_or(|step| step.place.host.is_none());
         if (failure.probe == Probe::RouterPing && is_outside) || (needs_proof && step.is_none() && !is_complete) {
             return self.inconclusive(&failure.message);
@@ -104,7 +117,36 @@ impl Container<'_> {
 
         let is_related =
             |step: &Step| step.cause != Some(Cause::DnsNameNotFound) && (may_be_intended || !is_intended(step));
+        self.round.conclude(self.test, &self.network.name);
         Outcome::Confirmed(self.fault(failure, step.filter(is_related).as_ref()))
+    }
+
+    /// Returns the diagnosis of the path, and whether another probe got a reply. The two overlap, to meet the deadline.
+    fn explain_and_retry(&self, failure: &Failure<'_>) -> (Option<Report>, bool) {
+        let app = self.round.app;
+        let request = &failure.request;
+        thread::scope(|scope| {
+            let (sender, results) = mpsc::channel();
+            let explain = move || drop(sender.send(crate::explain::run(app, request, TIME_LIMIT).ok()));
+            // Without a thread, there is no report.
+            let _ = thread::Builder::new().name("check".into()).spawn_scoped(scope, explain);
+
+            let early = results.recv_timeout(RETRY_DELAY).ok();
+            let has_reply = (failure.retry)();
+            (early.or_else(|| results.recv().ok()).flatten(), has_reply)
+        })
+    }
+
+    /// Reports that a container's own settings stop a probe, unless that is the purpose of its VPN.
+    fn blocked(&self, cause: String, fix: Option<&str>) -> Outcome {
+        if !matches!(self.uplink_kind(Family::Ipv4), None | Some("veth" | "macvlan" | "ipvlan")) {
+            return Outcome::Skipped(cause);
+        }
+
+        let fix = fix.map_or_else(|| "change the container's firewall or routes".into(), clause);
+        let message = format!("the {} test fails, because {cause}; hint: if that is unintended, {fix}", self.test);
+        let code = FindingCode::ContainerBlocksTraffic;
+        Outcome::Warning(Finding::new(code, Subject::Endpoint, &self.endpoint.name, message).into())
     }
 
     /// Returns whether this container or the one at `target` has left the network since the round began.
@@ -134,7 +176,7 @@ impl Container<'_> {
     }
 
     /// Describes a failure, with the `step` at which the diagnosis found its cause.
-    fn fault(&self, failure: &Failure<'_>, step: Option<&Step>) -> Fault {
+    pub(super) fn fault(&self, failure: &Failure<'_>, step: Option<&Step>) -> Fault {
         let culprit = match failure.probe {
             Probe::LocalLookup => Culprit::DnsServer,
             _ => Culprit::Machine(failure.target),

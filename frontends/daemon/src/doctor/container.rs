@@ -1,6 +1,7 @@
 //! A local container from which a test sends its probes.
 
 use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
 
 use engine::Outcome;
 use explain::Family;
@@ -33,7 +34,7 @@ pub(super) struct Container<'a> {
     /// The index of the endpoint's interface.
     pub(super) link: u32,
     /// All interfaces of the container.
-    links: Vec<Link>,
+    pub(super) links: Vec<Link>,
 }
 
 impl<'a> Container<'a> {
@@ -41,8 +42,11 @@ impl<'a> Container<'a> {
     /// explain a finding with `code`.
     pub(super) fn open(round: &'a Round<'a>, test: &'static str, code: FindingCode, id: &str) -> Option<Self> {
         let (network, endpoint) = round.endpoint(id)?;
-        // An exposed endpoint sends only replies.
-        if endpoint.exposed.is_some() || round.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
+        if round.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
+            return None;
+        }
+
+        if round.has_concluded(test, &network.name) && round.diagnosis().faults_of(test, id).is_empty() {
             return None;
         }
 
@@ -54,6 +58,12 @@ impl<'a> Container<'a> {
 
     pub(super) fn sender(&self) -> Sender<'a> {
         Sender::Container(self.endpoint)
+    }
+
+    /// Returns the time since the endpoint was created.
+    pub(super) fn age(&self) -> Duration {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        now.saturating_sub(Duration::from_millis(self.endpoint.created.0))
     }
 
     /// Creates a finding about the container's network.

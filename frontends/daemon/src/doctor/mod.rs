@@ -13,6 +13,8 @@ pub(crate) mod schedule;
 mod sender;
 mod suite;
 
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -20,8 +22,10 @@ use axum::http::StatusCode;
 use engine::test_names;
 use model::ErrorCode;
 use model::view::CheckReport;
+use parking_lot::Mutex;
 
 use crate::app::App;
+use crate::doctor::coverage::Coverage;
 use crate::doctor::round::{Round, Scope};
 use crate::response::{ApiError, ApiResult};
 
@@ -32,7 +36,7 @@ const AUDIT_REUSE: Duration = Duration::from_secs(60);
 
 /// Serves `POST /v1/check`.
 pub(crate) async fn check(State(app): State<App>) -> ApiResult {
-    app.call(|_| Ok(report(&app, Scope::Check)))
+    app.call(|_| report(&app, Scope::Check))
 }
 
 /// Serves `POST /v1/check/peers`.
@@ -43,14 +47,35 @@ pub(crate) async fn check_peers(State(app): State<App>) -> ApiResult {
                            etcd://HOST:PORT or consul://HOST:PORT";
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_code(ErrorCode::Unsupported));
         }
-        Ok(report(&app, Scope::Peers))
+        report(&app, Scope::Peers)
     })
 }
 
-fn report(app: &App, scope: Scope) -> CheckReport {
-    let round = Round::new(app, scope);
-    schedule::run_now(&round);
-    round.into_coverage().into_report(app.engine.diagnosis().findings())
+/// Runs the tests, and reports what is known by the deadline. Those that end later still update the board.
+fn report(app: &App, scope: Scope) -> Result<CheckReport, ApiError> {
+    let mut coverage = Coverage::default();
+    coverage.unfinished.extend(suite::all().map(|test| test.name.to_owned()));
+    let coverage = Arc::new(Mutex::new(coverage));
+
+    let (running, ended) = mpsc::channel::<()>();
+    let own_app = app.clone();
+    let own_coverage = Arc::clone(&coverage);
+    let run = move || {
+        let mut round = Round::new(&own_app, scope);
+        round.coverage = own_coverage;
+        schedule::run_now(&round);
+        drop(running);
+    };
+    thread::Builder::new()
+        .name("check".into())
+        .spawn(run)
+        .map_err(|_| ApiError::internal("failed to start a thread"))?;
+    // The coverage shows whether the round has ended.
+    let _ = ended.recv_timeout(scope.time_limit());
+
+    // The lock comes first, so that a test that counts as finished has its findings in the report.
+    let coverage = coverage.lock();
+    Ok(coverage.report(app.engine.diagnosis().findings()))
 }
 
 /// Audits this host and the store, without probing from any container.

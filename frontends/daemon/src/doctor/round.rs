@@ -1,26 +1,24 @@
-//! What the tests of one run share: its scope, its sample of containers, and its budget for diagnoses.
+//! The state that the tests of one run share: its scope, its deadline, and its turns for diagnoses.
 
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use engine::{Diagnosis, Outcome};
 use explain::Inventory;
 use model::view::{EndpointView, HostView, NetworkView};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use crate::app::App;
+use crate::docker::survey::{self, Listed};
 use crate::doctor::coverage::Coverage;
 use crate::doctor::suite::Test;
 
-/// The most subjects that one check takes for a test.
-const MAX_SUBJECTS: usize = 32;
-/// The most endpoints that it takes from one network.
-const MAX_PER_NETWORK: usize = 8;
-/// The most paths that one stage diagnoses. Each takes one of the host's 16 watches.
+/// The most paths that are diagnosed at once. Each takes one of the host's 16 watches.
 const MAX_DIAGNOSES: usize = 12;
-/// The most of those that one test gets, so that many containers with one fault do not displace another fault.
+/// The most of those that one test gets, so that many containers with one fault do not delay another fault.
 const MAX_DIAGNOSES_PER_TEST: usize = 8;
-
-const NOT_SAMPLED: &str = "not in this run's sample";
 
 /// The reason for a run. Each includes the tests of those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,17 +35,30 @@ pub(super) enum Scope {
     Peers,
 }
 
+impl Scope {
+    /// Returns the time after which a run starts no more tests. That of `check` lets the command end within 15 seconds.
+    pub(super) fn time_limit(self) -> Duration {
+        Duration::from_secs(if self == Self::Check { 14 } else { 120 })
+    }
+}
+
 /// One run of one or more tests.
 pub(super) struct Round<'a> {
     pub(super) app: &'a App,
     pub(super) scope: Scope,
+    pub(super) started: Instant,
     hosts: OnceLock<Vec<HostView>>,
     inventory: OnceLock<Option<Inventory>>,
     local_networks: OnceLock<Vec<NetworkView>>,
-    sample: OnceLock<Vec<String>>,
-    /// The test of each diagnosis in the current stage.
+    listing: OnceLock<io::Result<Vec<Listed>>>,
+    /// The test of each diagnosis that is running.
     diagnoses: Mutex<Vec<&'static str>>,
-    coverage: Mutex<Coverage>,
+    diagnosed: Condvar,
+    finished: Condvar,
+    /// Pairs of a test and a group.
+    concluded: Mutex<BTreeSet<(&'static str, String)>>,
+    /// Shared with the request, which does not wait beyond the deadline.
+    pub(super) coverage: Arc<Mutex<Coverage>>,
 }
 
 impl<'a> Round<'a> {
@@ -55,12 +66,16 @@ impl<'a> Round<'a> {
         Self {
             app,
             scope,
+            started: Instant::now(),
             hosts: OnceLock::new(),
             inventory: OnceLock::new(),
             local_networks: OnceLock::new(),
-            sample: OnceLock::new(),
+            listing: OnceLock::new(),
             diagnoses: Mutex::default(),
-            coverage: Mutex::default(),
+            diagnosed: Condvar::new(),
+            finished: Condvar::new(),
+            concluded: Mutex::default(),
+            coverage: Arc::default(),
         }
     }
 
@@ -97,93 +112,82 @@ impl<'a> Round<'a> {
             .find_map(|network| Some((network, network.endpoints.iter().find(|endpoint| endpoint.id.as_str() == id)?)))
     }
 
-    /// Returns the IDs of the local endpoints to test, which are the same for all tests of the round.
-    pub(super) fn containers(&self) -> Vec<String> {
-        self.sample.get_or_init(|| self.choose_containers()).clone()
+    pub(super) fn local_endpoints(&self) -> impl Iterator<Item = &EndpointView> {
+        let this = self.hosts().iter().find(|host| host.this).map(|host| &host.id);
+        let all = self.networks().iter().flat_map(|network| &network.endpoints);
+        // Until this host has registered, the networks have only its own endpoints.
+        all.filter(move |endpoint| this.is_none_or(|this| endpoint.host == *this))
     }
 
-    /// Takes endpoints from each network in turn.
-    fn choose_containers(&self) -> Vec<String> {
-        let Some(this) = self.hosts().iter().find(|host| host.this) else {
-            self.coverage.lock().skip("containers".into(), "this host has not registered yet");
-            return Vec::new();
+    /// Returns the containers of this host's runtimes, including stopped ones.
+    pub(super) fn listing(&self) -> &io::Result<Vec<Listed>> {
+        self.listing.get_or_init(|| survey::list(self.app, !self.is_background()))
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.scope.time_limit().saturating_sub(self.started.elapsed())
+    }
+
+    /// Waits until `test` has finished, or the round ends.
+    pub(super) fn wait_for(&self, test: &str) {
+        let is_running = |coverage: &mut Coverage| coverage.unfinished.contains(test);
+        self.finished.wait_while_for(&mut self.coverage.lock(), is_running, self.time_left());
+    }
+
+    pub(super) fn finish(&self, test: &str) {
+        self.coverage.lock().unfinished.remove(test);
+        self.finished.notify_all();
+    }
+
+    /// Calls `diagnose` when it is the turn of `test`. Returns `None` if the round ends first.
+    pub(super) fn in_turn<T>(&self, test: &'static str, diagnose: impl FnOnce() -> T) -> Option<T> {
+        let is_full = |running: &mut Vec<&str>| {
+            running.len() >= MAX_DIAGNOSES
+                || running.iter().filter(|other| **other == test).count() >= MAX_DIAGNOSES_PER_TEST
         };
-
-        let mut candidates = Vec::new();
-        for network in rotated(self.networks().iter().collect()) {
-            let local = network.endpoints.iter().filter(|endpoint| endpoint.host == this.id).collect();
-            candidates.extend(rotated(local).into_iter().enumerate());
+        let mut running = self.diagnoses.lock();
+        if self.diagnosed.wait_while_for(&mut running, is_full, self.time_left()).timed_out() {
+            return None;
         }
-        candidates.sort_by_key(|(turn, _)| *turn);
+        running.push(test);
+        drop(running);
 
-        let mut chosen = Vec::new();
-        for (turn, endpoint) in candidates {
-            if turn < MAX_PER_NETWORK && chosen.len() < MAX_SUBJECTS {
-                chosen.push(endpoint.id.to_string());
-            } else {
-                self.coverage.lock().skip(endpoint.name.clone(), NOT_SAMPLED);
-            }
+        let result = diagnose();
+        let mut running = self.diagnoses.lock();
+        if let Some(own) = running.iter().position(|other| *other == test) {
+            running.remove(own);
         }
-        chosen
+        self.diagnosed.notify_all();
+        Some(result)
     }
 
-    /// Returns the IDs of as many of `hosts` as one run tests.
-    pub(super) fn sample_hosts(&self, hosts: Vec<&HostView>) -> Vec<String> {
-        let mut chosen = Vec::new();
-        for host in rotated(hosts) {
-            if chosen.len() < MAX_SUBJECTS || self.scope == Scope::Peers {
-                chosen.push(host.id.to_string());
-            } else {
-                self.coverage.lock().skip(format!("host {}", host.name), NOT_SAMPLED);
-            }
-        }
-        chosen
+    /// Records that `test` has a finding for a `group` of containers, such as a network, which the others would repeat.
+    pub(super) fn conclude(&self, test: &'static str, group: &str) {
+        self.concluded.lock().insert((test, group.to_owned()));
     }
 
-    pub(super) fn begin_stage(&self) {
-        self.diagnoses.lock().clear();
-    }
-
-    /// Returns whether `test` may diagnose another path, and counts it if so.
-    pub(super) fn take_diagnosis(&self, test: &'static str) -> bool {
-        let mut diagnoses = self.diagnoses.lock();
-        let own = diagnoses.iter().filter(|other| **other == test).count();
-        let is_allowed = diagnoses.len() < MAX_DIAGNOSES && own < MAX_DIAGNOSES_PER_TEST;
-        if is_allowed {
-            diagnoses.push(test);
-        }
-        is_allowed
+    pub(super) fn has_concluded(&self, test: &'static str, group: &str) -> bool {
+        self.concluded.lock().contains(&(test, group.to_owned()))
     }
 
     /// Adds an outcome to the summary of what `check` has tested.
     pub(super) fn note(&self, test: &Test, subject: &str, outcome: &Outcome) {
-        if self.scope < Scope::Check || subject.is_empty() {
+        if self.scope < Scope::Check || (subject.is_empty() && !matches!(outcome, Outcome::Unknown(_))) {
             return;
         }
 
         let host = self.hosts().iter().find(|host| host.id.as_str() == subject);
+        let what = match (host, self.endpoint(subject)) {
+            (Some(host), _) => format!("{} to {}", test.name, host.name),
+            (None, Some((_, endpoint))) => format!("{} of {}", test.name, endpoint.name),
+            (None, None) => test.name.to_owned(),
+        };
+        let mut coverage = self.coverage.lock();
         match outcome {
             Outcome::NotApplicable => {}
-            Outcome::Skipped(reason) | Outcome::Unknown(reason) | Outcome::Doubtful { reason, .. } => {
-                let what = match (host, self.endpoint(subject)) {
-                    (Some(host), _) => format!("{} to {}", test.name, host.name),
-                    (None, Some((_, endpoint))) => format!("{} of {}", test.name, endpoint.name),
-                    (None, None) => test.name.to_owned(),
-                };
-                self.coverage.lock().skip(what, reason);
-            }
-            _ => self.coverage.lock().count(test.name, host.map(|host| host.name.clone())),
+            Outcome::Skipped(reason) if host.is_none() => coverage.skip(what, reason),
+            Outcome::Skipped(reason) | Outcome::Unknown(reason) => coverage.miss(what, reason),
+            _ => coverage.count(test.name, host.map(|host| host.name.clone())),
         }
     }
-
-    pub(super) fn into_coverage(self) -> Coverage {
-        self.coverage.into_inner()
-    }
-}
-
-/// Starts `items` at a random position, so that repeated checks of a large host cover all of them.
-fn rotated<T>(mut items: Vec<T>) -> Vec<T> {
-    let start = getrandom::u32().unwrap_or_default() as usize % items.len().max(1);
-    items.rotate_left(start);
-    items
 }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::thread::{self, JoinHandle, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use engine::{Outcome, test_names};
-use model::view::Finding;
+use model::view::{Finding, StoreState};
 use model::{FindingCode, Subject};
 use parking_lot::Mutex;
 
@@ -23,39 +25,81 @@ const ROTATION_BATCH: usize = 2;
 const SUSPECT_BATCH: usize = 4;
 /// Maximum number of subjects that a background run considers in order to find applicable ones.
 const MAX_CANDIDATES: usize = 64;
-/// Maximum number of failed subjects that a request tests in addition to a test's own choice.
-const MAX_REPEATED: usize = 32;
+/// Maximum number of subjects for which a request runs one test at once.
+const MAX_THREADS: usize = 32;
 /// The age at which the audit of a host with a failing test is repeated.
 const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
 
-/// Runs the tests of the round's scope. The stages run in order, and all tests and subjects of a stage at once.
+/// Runs the tests of the round's scope. The stages start in order, and the tests of a stage at once.
 pub(super) fn run_now(round: &Round<'_>) {
-    for stage in suite::STAGES {
-        let mut jobs = Vec::new();
-        for &test in stage.iter().filter(|test| test.scope <= round.scope) {
-            jobs.extend(requested_subjects(round, test).into_iter().map(|subject| (test, subject)));
-        }
+    let had_outage = has_outage(round);
+    thread::scope(|scope| {
+        let (finished, results) = mpsc::channel();
+        let mut running = 0;
+        for stage in &suite::STAGES {
+            // In an outage, the timeouts of all stages would otherwise add up.
+            let latest = if round.scope == Scope::Check { stage.latest_start } else { round.scope.time_limit() };
+            while running > 0 && results.recv_timeout(latest.saturating_sub(round.started.elapsed())).is_ok() {
+                running -= 1;
+            }
 
-        round.begin_stage();
-        let Some(((first, first_subject), others)) = jobs.split_first() else { continue };
-        thread::scope(|scope| {
-            for (test, subject) in others {
-                let job = move || run(round, test, subject);
-                if thread::Builder::new().name("check".into()).spawn_scoped(scope, job).is_err() {
+            for &test in stage.tests.iter().filter(|test| test.scope <= round.scope) {
+                let finished = finished.clone();
+                let job = move || {
+                    run_all(round, test);
+                    // Nothing waits for the last stage here.
+                    let _ = finished.send(());
+                };
+                running += 1;
+                if thread::Builder::new().name("check".into()).spawn_scoped(scope, job.clone()).is_err() {
                     job();
                 }
             }
-            run(round, first, first_subject);
-        });
+        }
+    });
+
+    // The host's audit reports an outage, but may have ended before a read revealed it.
+    if round.scope == Scope::Check && !had_outage && has_outage(round) {
+        super::audit_host(round.app);
     }
 }
 
-/// Returns the subjects that `test` chooses, and those with a finding, so that none outlives its problem.
-fn requested_subjects(round: &Round<'_>, test: &Test) -> BTreeSet<String> {
+fn has_outage(round: &Round<'_>) -> bool {
+    matches!(round.app.engine.store_state(), StoreState::Unreachable { .. })
+}
+
+/// Runs `test` for all of its subjects, until the round's deadline.
+fn run_all(round: &Round<'_>, test: &Test) {
+    let subjects = requested_subjects(round, test);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        while !round.time_left().is_zero() && !round.diagnosis().is_stopping() {
+            let Some(subject) = subjects.get(next.fetch_add(1, Ordering::Relaxed)) else { return };
+            run(round, test, subject);
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..subjects.len().min(MAX_THREADS) {
+            // Fewer threads only take longer.
+            let _ = thread::Builder::new().name("check".into()).spawn_scoped(scope, work);
+        }
+        work();
+    });
+
+    if next.into_inner() >= subjects.len() {
+        round.finish(test.name);
+    }
+}
+
+/// Returns the subjects with a finding, so that none outlives its problem, and then those that `test` chooses.
+fn requested_subjects(round: &Round<'_>, test: &Test) -> Vec<String> {
     let diagnosis = round.diagnosis();
-    let suspects = diagnosis.suspects(test.name).into_iter();
-    let reported = suspects.filter(|subject| !diagnosis.faults_of(test.name, subject).is_empty()).take(MAX_REPEATED);
-    reported.chain((test.subjects)(round)).collect()
+    let mut reported = diagnosis.suspects(test.name);
+    reported.retain(|subject| !diagnosis.faults_of(test.name, subject).is_empty());
+
+    let mut chosen = (test.subjects)(round);
+    chosen.retain(|subject| !reported.contains(subject));
+    [reported, chosen].concat()
 }
 
 /// Tests one subject, and records the outcome. Returns whether the test applied to it.
@@ -79,7 +123,7 @@ pub(crate) fn start(app: App) -> io::Result<JoinHandle<()>> {
 
 /// Gives each test that is due a temporary thread, so that a silent DHCP server does not delay the others.
 fn run_periodically(app: &App) {
-    let tests: Vec<&Test> = suite::STAGES.iter().copied().flatten().copied().collect();
+    let tests: Vec<&Test> = suite::all().collect();
     // Starting at this host's ID keeps the hosts from all testing the same peer at once.
     let this = app.engine.cached_hosts().into_iter().find(|host| host.this).map(|host| host.id.to_string());
     let cursors: Vec<Mutex<String>> = tests.iter().map(|_| Mutex::new(this.clone().unwrap_or_default())).collect();

@@ -121,6 +121,22 @@ impl<'a> Sender<'a> {
         sent.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     }
 
+    /// Returns whether the sender accepts a connection to its socket `own` that arrives on its LAN interface from
+    /// `client`, or `None` if that cannot be simulated. The handshake is not completed, so no program sees it.
+    pub(super) fn accepts(self, client: IpAddr, own: SocketAddr) -> Option<bool> {
+        let flow = Flow { source: Some(client), ..flow(Protocol::Tcp, own) };
+        match self.act(&Action::Simulate { flow, wait_ms: WAIT.as_millis() as u32 })? {
+            Answer::Outcome(Outcome::Completed) => Some(true),
+            Answer::Outcome(Outcome::Refused | Outcome::Silent) => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Returns whether `to` accepts a TCP connection. The handshake is not completed, so no program sees it.
+    pub(super) fn connects(self, to: SocketAddr) -> bool {
+        self.act(&Action::Sample(vec![flow(Protocol::Tcp, to)])) == Some(Answer::Outcomes(vec![Outcome::Completed]))
+    }
+
     fn gets_tcp_response(self, to: IpAddr) -> bool {
         let Some(namespace) = self.open() else { return false };
         liveness::tcp_responds(&namespace, &flow(Protocol::Tcp, (to, DISCARD_PORT).into()), SHORT_WAIT).unwrap_or(false)
@@ -147,8 +163,13 @@ impl<'a> Sender<'a> {
     }
 
     pub(super) fn resolves(self, server: IpAddr, name: &str, family: Family) -> bool {
-        let answer = self.act(&Action::Dns { server, name: name.into(), family });
-        matches!(answer, Some(Answer::Dns(DnsResponse::Addresses(_))))
+        self.look_up(server, name, family).is_some()
+    }
+
+    pub(super) fn look_up(self, server: IpAddr, name: &str, family: Family) -> Option<Vec<IpAddr>> {
+        let answer = self.act(&Action::Dns { server, name: name.into(), family })?;
+        let Answer::Dns(DnsResponse::Addresses(addresses)) = answer else { return None };
+        Some(addresses)
     }
 
     /// Returns whether `server` leaves a query for a public name's IPv6 addresses without any response.
@@ -160,6 +181,10 @@ impl<'a> Sender<'a> {
     pub(super) fn uncached_status(self, server: IpAddr, wait: Duration) -> DnsStatus {
         let Some(namespace) = self.open() else { return DnsStatus::Unreachable };
         liveness::uncached_status(&namespace, server, wait).unwrap_or(DnsStatus::Unreachable)
+    }
+
+    pub(super) fn dns_responds(self, server: IpAddr) -> bool {
+        self.open().is_some_and(|namespace| liveness::dns_responds(&namespace, server, 3 * SHORT_WAIT))
     }
 
     pub(super) fn dns_status(self, server: IpAddr, wait: Duration) -> DnsStatus {

@@ -1,5 +1,6 @@
 //! Describes the exposed services to `trunkline expose` and `trunkline check`.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use expose::view::{ExposeReport, ExposeState, ExposedService};
@@ -62,6 +63,21 @@ impl Exposer {
             described.state = ExposeState::Pending;
         }
         described
+    }
+
+    /// Returns whether the background thread currently follows `runtime`.
+    pub(crate) fn follows(&self, runtime: model::Runtime) -> bool {
+        self.progress.lock().listing.as_ref().is_some_and(|listing| listing.known.contains(&runtime))
+    }
+
+    /// Returns the IDs of the containers that are exposed whenever they run. Does not contact the runtimes.
+    pub(crate) fn chosen_containers(&self) -> BTreeSet<String> {
+        let exposed = self.engine.exposed();
+        let listing = self.progress.lock().listing.clone();
+        let Some((listing, choices)) = listing.zip(exposed.choices().ok()) else { return BTreeSet::new() };
+
+        let planned = expose::plan(&listing.containers, &choices, &exposed.lan(&choices.network));
+        planned.into_iter().filter(|it| it.decision == Decision::Expose).map(|it| it.container.id).collect()
     }
 
     /// Reports the services that should be exposed, but are not. Does not contact the runtimes.

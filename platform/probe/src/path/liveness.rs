@@ -8,14 +8,16 @@ use explain::Protocol;
 use explain::observation::{Class, Flow, Link};
 use explain::query::Outcome;
 use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::rr::{DNSClass, Name, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use kernel::Namespace;
+use kernel::sys::PacketSocket;
 use model::mdns;
+use packet::UdpFrame;
 use rustix::event::PollFlags;
 
 use crate::path::decode::Decoder;
-use crate::path::filter::Select;
+use crate::path::filter::{self, Select};
 use crate::path::tap::{self, Tap};
 use crate::path::{DNS_PORT, links, procfs, sending, solicit};
 
@@ -126,26 +128,58 @@ pub fn uncached_status(namespace: &Namespace, server: IpAddr, limit: Duration) -
     namespace.run(|| query_status(server, vec![query(name, RecordType::A)], limit))
 }
 
+/// Returns whether `server` responds to a query that it does not forward, and so needs no internet access for.
+pub fn dns_responds(namespace: &Namespace, server: IpAddr, limit: Duration) -> bool {
+    // dnsmasq forwards even `localhost` unless its hosts file has it, but not this name (RFC 4892 section 2.2).
+    let mut version = query(Name::from_ascii("version.bind.").unwrap_or_default(), RecordType::TXT);
+    for question in &mut version.queries {
+        question.set_query_class(DNSClass::CH);
+    }
+    let localhost = query(Name::from_ascii("localhost.").unwrap_or_default(), RecordType::A);
+    // Servers reject this operation themselves.
+    let mut status = query(Name::root(), RecordType::NS);
+    status.metadata.op_code = OpCode::Status;
+
+    let best = namespace.run(|| query_status(server, vec![version, localhost, status], limit));
+    best.is_ok_and(|best| best >= DnsStatus::Failed)
+}
+
 /// Sends a one-shot multicast DNS query for `label` from the address `source`. Returns the addresses of that family in
 /// the first response, or none after `limit`.
+///
+/// The query bypasses the namespace's routes and firewall, which do not affect those of other devices either.
 ///
 /// # Errors
 /// Fails if the namespace cannot be entered or the query cannot be sent.
 pub fn mdns_addresses(namespace: &Namespace, source: IpAddr, label: &str, limit: Duration) -> io::Result<Vec<IpAddr>> {
     let query = dns_core::mdns::one_shot_query(label, source.is_ipv6()).ok_or(io::ErrorKind::InvalidInput)?;
-    // The source address selects the interface.
-    let socket = namespace.run(|| UdpSocket::bind((source, 0)))?;
+    let has_source = |link: &Link| link.addresses.iter().any(|own| own.addr() == source);
+    let link = interfaces(namespace)?.into_iter().find(has_source).ok_or(io::ErrorKind::AddrNotAvailable)?;
+    // This keeps the response from reaching another program.
+    let reserved = namespace.run(|| UdpSocket::bind((source, 0)))?;
     let group: IpAddr = if source.is_ipv4() { mdns::GROUP_IPV4.into() } else { mdns::GROUP_IPV6.into() };
-    socket.set_read_timeout(Some(REPEAT))?;
+    let request = UdpFrame {
+        source_mac: link.mac.ok_or(io::ErrorKind::Unsupported)?,
+        destination_mac: packet::multicast_mac(group),
+        source: reserved.local_addr()?,
+        destination: (group, mdns::PORT).into(),
+        hop_limit: 1,
+        payload: &query,
+    };
 
+    let socket = namespace.run(PacketSocket::open)?;
+    socket.listen(link.index, filter::untruncated(Select::Probe(request.source.port())))?;
     let deadline = Instant::now() + limit;
-    let mut buffer = [0; 1500];
+    let mut buffer = [0; 2048];
     while Instant::now() < deadline {
-        socket.send_to(&query, (group, mdns::PORT))?;
-        if let Ok(length) = socket.recv(&mut buffer)
-            && dns_core::is_response_to(&buffer[..length], &query)
-        {
-            return Ok(dns_core::answered_addresses(&buffer[..length]));
+        socket.send(link.index, &request.build())?;
+        let next_send = deadline.min(Instant::now() + REPEAT);
+        while Instant::now() < next_send && tap::wait(&socket, PollFlags::IN, next_send) {
+            if let Some(response) = UdpFrame::parse(socket.receive(&mut buffer)?.bytes)
+                && dns_core::is_response_to(response.payload, &query)
+            {
+                return Ok(dns_core::answered_addresses(response.payload));
+            }
         }
     }
     Ok(Vec::new())

@@ -52,14 +52,14 @@ fn check_names_containers_that_did_not_start_at_boot() {
     host.run("ip", ["link", "set", "late0", "name", "eth0", "up"]).unwrap();
 
     let findings = |node: &DockerHost<'_>| node.daemon.cli(["check", "--format", "{{.Name}} {{.Code}}"]).unwrap();
-    let both = "db container_start_failed\nweb container_start_failed\n";
-    until!(findings(&node).stdout == both);
+    let all = "db container_start_failed\nweb container_start_failed\nnew container_start_failed\n";
+    until!(findings(&node).stdout == all);
     node.daemon.restart().unwrap();
-    assert_eq!(findings(&node).stdout, both);
+    assert_eq!(findings(&node).stdout, all);
+    node.docker("rm new");
     let report = node.daemon.cli(["check"]).unwrap();
     assert!(!report.success(), "{report}");
     assert!(report.stdout.contains("eth0"), "{report}");
-    node.docker(&advice::arguments(&report.stdout, "docker start web"));
-    node.docker("rm db");
+    node.docker(&advice::arguments(&report.stdout, "docker start db web"));
     until!(findings(&node).success());
 }

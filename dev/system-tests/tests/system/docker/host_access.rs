@@ -44,7 +44,7 @@ fn addresses_from_the_router_are_reachable_and_followed() {
         await_connected(&node, HOST6, address);
     }
     assert_eq!(own_addresses(&host), "");
-    let report = node.ok("check");
+    let report = node.ok("check -v");
     assert!(report.contains("host access (1)"), "{report}");
     sh(&router, &format!("ping -c1 -W5 {HOST6}"));
 

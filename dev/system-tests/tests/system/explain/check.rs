@@ -35,11 +35,12 @@ const OVERLAY: Fault = Fault { place: "h2/ov", rule: "bridge forward ip daddr $o
 /// Waits until `check` passes without skipping a test, and returns its output.
 fn await_full_pass(lab: &Lab<'_>) -> String {
     testkit::wait_for("check tests everything", || {
-        let output = lab.daemon("h1").cli(["check"]).unwrap();
+        let output = lab.daemon("h1").cli(["check", "-v"]).unwrap();
         println!("{}", output.stdout);
         // The CNI fixture gives a container no resolv.conf.
-        let skips =
-            output.stdout.lines().any(|line| line.starts_with("Not tested") && !line.contains("DNS of default/lan1 ("));
+        let skips = output.stdout.lines().any(|line| {
+            (line.starts_with("Not tested") || line.starts_with("Skipped")) && !line.contains("DNS of default/lan1 (")
+        });
         (output.success() && !skips).then_some(output.stdout)
     })
 }
@@ -47,7 +48,7 @@ fn await_full_pass(lab: &Lab<'_>) -> String {
 /// Waits until `check` exits with `status` and prints `text`. It must never report an unqualified success.
 fn await_report(lab: &Lab<'_>, status: i32, text: &str) -> String {
     testkit::wait_for(text, || {
-        let output = lab.daemon("h1").cli(["check"]).unwrap();
+        let output = lab.daemon("h1").cli(["check", "-v"]).unwrap();
         println!("{}", output.stdout);
         assert!(!output.stdout.contains("No problems found on this host."), "{output}");
         (output.code() == Some(status) && output.stdout.contains(text)).then_some(output.stdout)
@@ -117,26 +118,27 @@ fn ipv6_faults_and_unexplained_faults_are_reported() {
 }
 
 #[test]
-fn resolver_with_only_cached_or_local_answers_is_no_pass() {
+fn resolver_with_only_cached_or_local_answers_is_a_warning() {
     Lab::run(Runtime::Run, &["ov1"], |lab| {
         let _resolver = lab.start_local_resolver();
         let redirect = "PREROUTING -t nat -p udp --dport 53 -j REDIRECT --to-ports 5300";
         lab.sh("router", &format!("iptables -A {redirect}"));
-        await_report(lab, 0, "refuses example.com");
+        await_report(lab, 0, "public_names_unresolved");
         lab.sh("router", &format!("iptables -D {redirect}"));
 
-        until!(lab.daemon("h1").cli(["check"]).unwrap().stdout.contains("upstream DNS (1)"));
+        until!(lab.daemon("h1").cli(["check"]).unwrap().stdout == "No problems found on this host.\n");
         // Only the random name starts with a label of 14 bytes.
         lab.sh("router", "drop inet input udp dport 53 @th,160,8 14");
-        await_inconclusive(lab, "does not resolve new public names");
-        until!(lab.daemon("h1").cli(["check", "--format", "json"]).unwrap().stdout.contains("check_inconclusive"));
+        await_report(lab, 0, "does not resolve new public names");
+
+        // Without the internet, dnsmasq answers only for itself: `version.bind` starts with a label of 7 bytes.
+        lab.sh("router", "drop inet input udp dport 53 @th,160,8 != 7");
+        await_report(lab, 0, "192.168.1.1 is running");
         lab.sh("router", "undrop inet");
 
         // The root's name is a zero byte after the UDP and DNS headers.
         lab.sh("router", "drop inet input udp dport 53 @th,160,8 0");
-
-        let report = await_report(lab, 0, "did not resolve a public name");
-        assert!(report.contains("not everything was tested"), "{report}");
+        until!(lab.daemon("h1").cli(["check", "-v"]).unwrap().stdout.contains("did not resolve a public name"));
     });
 }
 
@@ -180,8 +182,8 @@ fn intended_silence_is_named_but_is_no_fault() {
         lab.sh("reached1", "iptables -P INPUT DROP");
         lab.sh("h1", "guard ov1 'policyTypes: [Ingress, Egress]'");
 
-        let report = lab.sh("h1", "trunkline check");
-        for expected in ["gateway (1)", "host access of reached1", "overlay traffic of ov1", "policy forbids"] {
+        let report = lab.sh("h1", "trunkline check -v");
+        for expected in ["gateway (1)", "container_blocks_traffic", "overlay traffic of ov1", "policy forbids"] {
             assert!(report.contains(expected), "{report}");
         }
 

@@ -33,7 +33,11 @@ fn leased_gateway_that_the_host_does_not_use_is_named() {
         lab.sh("router", "ip address add 192.168.1.2/24 dev eth0; drop inet forward ip saddr $leased1");
         lab.sh("h1", "ip route replace default via 192.168.1.2");
 
-        await_output(lab, "check", &["assigned the gateway 192.168.1.1, but the host uses 192.168.1.2"]);
+        await_output(
+            lab,
+            "check",
+            &["dhcp_gateway_differs", "assigned the gateway 192.168.1.1, but the host uses 192.168.1.2"],
+        );
         await_output(lab, "explain leased1 203.0.113.10:80", &["h1 uses 192.168.1.2", "DHCP server 192.168.1.1"]);
     });
 }

@@ -52,7 +52,7 @@ fn await_names(bed: &Testbed<'_>, container: &str, expected: &str) {
 
 /// Returns the output of `trunkline check`, which must pass, on one line.
 fn check(bed: &Testbed<'_>) -> String {
-    let output = bed.daemon.cli(["check"]).unwrap();
+    let output = bed.daemon.cli(["check", "-v"]).unwrap();
     assert!(output.success(), "{}{}", output.stdout, output.stderr);
     [output.stdout, output.stderr].concat().split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -17,13 +17,18 @@ const REMOVAL_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) const TEST: Test = Test { retry: every(30), ..Test::audit("Docker networks", Scope::Check, run) };
 
+/// This test does not contact Docker, so every view can afford it.
+pub(super) const PRUNED: Test = Test::audit("pruned networks", Scope::Host, find_pruned);
+
 fn run(round: &Round<'_>, _: &str) -> Outcome {
     let socket = round.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
     let Some(socket) = socket else { return Outcome::NotApplicable };
 
-    let mut found = unknown_docker_networks(round.app, socket);
-    found.extend(round.networks().iter().filter_map(|network| pruned(round, network)));
-    Outcome::Audited(found)
+    Outcome::Audited(unknown_docker_networks(round.app, socket))
+}
+
+fn find_pruned(round: &Round<'_>, _: &str) -> Outcome {
+    Outcome::Audited(round.networks().iter().filter_map(|network| pruned(round, network)).collect())
 }
 
 /// Reports a network that `trunkline setup` created in this host's Docker, which no longer has it.
@@ -32,7 +37,10 @@ fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
     let is_expected = network.labels.get(setup::DOCKER_HOST_LABEL)? == this.id.as_str();
     // Setup runs a check before it creates Docker's network.
     let is_in_setup = network.endpoints.iter().any(|endpoint| endpoint.name.starts_with(setup::CONTAINER_PREFIX));
-    if !is_expected || is_in_setup || round.diagnosis().is_in_docker(&network.id) {
+    // Exposed containers do not need Docker's network, so a prune on such a server always removes it.
+    let is_only_exposed =
+        network.kept_addresses.is_empty() && network.endpoints.iter().any(|endpoint| endpoint.exposed.is_some());
+    if !is_expected || is_in_setup || is_only_exposed || round.diagnosis().is_in_docker(&network.id) {
         return None;
     }
 

@@ -14,7 +14,8 @@ use crate::doctor::round::Round;
 use crate::doctor::sender::{SHORT_WAIT, Sender, WAIT};
 
 /// In the background, this runs only if the gateway has ignored the probes of the switch port's test.
-pub(super) const TEST: Test = Test { retry: every(5), ..Test::of_containers(test_names::GATEWAY, run) };
+pub(super) const TEST: Test =
+    Test { retry: every(5), subjects: super::endpoints, ..Test::of_containers(test_names::GATEWAY, run) };
 
 fn run(round: &Round<'_>, id: &str) -> Outcome {
     let Some(container) = Container::open(round, TEST.name, FindingCode::GatewayUnreachable, id) else {
@@ -49,7 +50,9 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
     }
 
     // A ping is tried too, because the host and an ipvlan container can be a gateway without answering ARP.
-    let responds = || sender.pings(gateway, SHORT_WAIT) || sender.finds(container.link, gateway, WAIT);
+    // The ping of an exposed container would leave through its bridge.
+    let can_ping = container.endpoint.exposed.is_none();
+    let responds = || (can_ping && sender.pings(gateway, SHORT_WAIT)) || sender.finds(container.link, gateway, WAIT);
     if sender.finds(container.link, gateway, SHORT_WAIT) || (is_expected && responds()) {
         container.remember_response(TEST.name, gateway);
         return Outcome::Passed;
@@ -65,7 +68,30 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
         container.network.parent
     );
     let request = sender.request(gateway);
-    container.confirm(&Failure { probe: Probe::Arp, message, target: gateway, request, retry: &responds })
+    let mut failure = Failure { probe: Probe::Arp, message, target: gateway, request, retry: &responds };
+    if !container.round.is_background() && ignores_host(container, gateway) && !container.has_stopped() {
+        // A diagnosis of the container's path would take seconds, and add nothing.
+        container.round.conclude(TEST.name, &container.network.name);
+        return Outcome::Confirmed(container.fault(&failure, None));
+    }
+
+    // `explain` cannot send from an exposed container, so the hint must name the likely cause.
+    if let Some(mac) = container.endpoint.mac
+        && container.endpoint.exposed.is_some()
+    {
+        let hint = format!("check the router, and that it and the switch accept the MAC address {mac}");
+        failure.message = model::join_hint(model::split_hint(&failure.message).0, Some(&hint));
+    }
+    container.confirm(&failure)
+}
+
+/// Returns whether `gateway` is also the host's router on the same interface, and does not respond to it either.
+fn ignores_host(container: &Container<'_>, gateway: IpAddr) -> bool {
+    let route = Sender::Host.default_route(Family::of(gateway));
+    let Some(Route::Via { link: index, gateway: Some(router), .. }) = route else { return false };
+    let is_parent =
+        Sender::Host.links().iter().any(|link| link.index == index && link.name == container.network.parent);
+    router == gateway && is_parent && !Sender::Host.finds(index, gateway, WAIT)
 }
 
 /// Returns whether there is a sign of a router. Runtimes assign a gateway address, even on a LAN without one.
@@ -76,5 +102,7 @@ fn should_exist(container: &Container<'_>, gateway: IpAddr, is_default: bool) ->
 
     let is_leased = container.endpoint.lease.is_some() && gateway.is_ipv4();
     let is_site_routed = Sender::Host.router(Family::of(gateway)).is_some();
-    is_default && (is_leased || is_site_routed || container.sender().knows(gateway))
+    // Even if the default route is on a bridge, only the gateway shows whether the LAN receives the container's frames.
+    let is_named = is_leased || Sender::Host.router(Family::of(gateway)) == Some(gateway);
+    is_named || (is_default && (is_site_routed || container.sender().knows(gateway)))
 }

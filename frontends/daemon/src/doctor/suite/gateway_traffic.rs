@@ -17,6 +17,8 @@ use crate::doctor::sender::{SHORT_WAIT, Sender};
 pub(super) const TEST: Test = Test::of_containers("gateway traffic", run);
 
 fn run(round: &Round<'_>, id: &str) -> Outcome {
+    // Both tests report the same code, so the board would not hide this one's.
+    round.wait_for(gateway::TEST.name);
     let Some(container) = Container::open(round, TEST.name, FindingCode::GatewayUnreachable, id) else {
         return Outcome::NotApplicable;
     };
@@ -59,5 +61,9 @@ fn unknown_router(container: &Container<'_>, gateway: IpAddr) -> Option<Outcome>
     }
 
     let server = lease.server;
-    Some(Outcome::Skipped(format!("DHCP server {server} assigned the gateway {gateway}, but the host uses {router}")))
+    let message = format!(
+        "DHCP server {server} assigned the gateway {gateway}, but the host uses {router}, so containers may have no \
+         internet access; hint: unless the LAN has two routers, correct that server's gateway or turn it off"
+    );
+    Some(Outcome::Warning(container.finding(FindingCode::DhcpGatewayDiffers, &message).into()))
 }

@@ -1,6 +1,7 @@
 //! The tests. To add one, write a file that defines a `TEST`, and list it in [`STAGES`].
 
 mod configuration;
+mod containers;
 mod dhcp_server;
 mod disk;
 mod dns_monitor;
@@ -15,9 +16,12 @@ mod mdns;
 mod members;
 mod overlay;
 mod own_name;
+mod parent_address;
+mod project_names;
 mod records;
 mod risks;
 mod routes;
+mod service;
 mod switch;
 mod tunnel;
 mod underlay;
@@ -32,15 +36,48 @@ use model::{FindingCode, Subject};
 use crate::doctor::round::{Round, Scope};
 
 /// All tests. A test comes in a later stage than those that can find its causes, which saves it from waiting in vain.
-pub(super) const STAGES: [&[&Test]; 6] = [
+pub(super) const STAGES: [Stage; 6] = [
     // Reading the store may reveal an outage, which the next stage reports.
-    &[&records::TEST, &members::TEST],
-    &[&configuration::TEST, &dns_monitor::TEST, &risks::TEST, &disk::TEST, &docker_networks::TEST, &exposed::TEST],
-    &[&switch::TEST, &routes::TEST, &tunnel::TEST, &leases::TEST],
-    &[&gateway::TEST, &underlay::TEST],
-    &[&gateway_traffic::TEST, &host_access::TEST, &egress::TEST, &overlay::TEST, &own_name::TEST],
-    &[&mdns::TEST, &upstream::TEST, &dhcp_server::TEST],
+    Stage::by(0, &[&records::TEST, &members::TEST]),
+    Stage::by(
+        1,
+        &[
+            &configuration::TEST,
+            &parent_address::TEST,
+            &disk::TEST,
+            &docker_networks::PRUNED,
+            &containers::TEST,
+            &exposed::TEST,
+        ],
+    ),
+    Stage::by(
+        2,
+        &[&switch::TEST, &routes::TEST, &tunnel::TEST, &leases::TEST, &dns_monitor::TEST, &docker_networks::TEST],
+    ),
+    Stage::by(2, &[&gateway::TEST, &underlay::TEST]),
+    Stage::by(
+        5,
+        &[&gateway_traffic::TEST, &host_access::TEST, &egress::TEST, &overlay::TEST, &own_name::TEST, &mdns::TEST],
+    ),
+    Stage::by(6, &[&service::TEST, &project_names::TEST, &upstream::TEST, &dhcp_server::TEST, &risks::TEST]),
 ];
+
+/// Tests that run at the same time.
+pub(super) struct Stage {
+    /// The time into a `check` at which they start even if earlier stages are still running.
+    pub(super) latest_start: Duration,
+    pub(super) tests: &'static [&'static Test],
+}
+
+impl Stage {
+    const fn by(seconds: u64, tests: &'static [&'static Test]) -> Self {
+        Self { latest_start: Duration::from_secs(seconds), tests }
+    }
+}
+
+pub(super) fn all() -> impl Iterator<Item = &'static Test> {
+    STAGES.into_iter().flat_map(|stage| stage.tests).copied()
+}
 
 /// A test, and when it runs.
 pub(super) struct Test {
@@ -59,15 +96,26 @@ pub(super) struct Test {
 }
 
 impl Test {
-    /// Creates a test that `check` runs for a sample of the local endpoints.
+    /// Creates a test that `check` runs for each local endpoint that can open connections.
     const fn of_containers(name: &'static str, run: fn(&Round<'_>, &str) -> Outcome) -> Self {
-        Self { name, scope: Scope::Check, interval: None, retry: every(10), subjects: |round| round.containers(), run }
+        Self { name, scope: Scope::Check, interval: None, retry: every(10), subjects: clients, run }
     }
 
     /// Creates a test that has one subject, whose ID is empty, and that runs only on request.
     const fn audit(name: &'static str, scope: Scope, run: fn(&Round<'_>, &str) -> Outcome) -> Self {
         Self { name, scope, interval: None, retry: None, subjects: |_| vec![String::new()], run }
     }
+}
+
+/// Returns the IDs of all local endpoints.
+fn endpoints(round: &Round<'_>) -> Vec<String> {
+    round.local_endpoints().map(|endpoint| endpoint.id.to_string()).collect()
+}
+
+/// Returns the IDs of the local endpoints that can open connections. Those of exposed containers only reply.
+fn clients(round: &Round<'_>) -> Vec<String> {
+    let clients = round.local_endpoints().filter(|endpoint| endpoint.exposed.is_none());
+    clients.map(|endpoint| endpoint.id.to_string()).collect()
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it fills optional fields")]
@@ -87,7 +135,8 @@ fn combine(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
     for outcome in outcomes {
         match outcome {
             Outcome::Failed(_) | Outcome::Confirmed(_) | Outcome::Audited(_) => return outcome,
-            Outcome::Skipped(_) | Outcome::Unknown(_) | Outcome::Doubtful { .. } => combined = outcome,
+            _ if matches!(combined, Outcome::Warning(_)) => {}
+            Outcome::Skipped(_) | Outcome::Unknown(_) | Outcome::Warning(_) => combined = outcome,
             Outcome::Passed if combined == Outcome::NotApplicable => combined = outcome,
             Outcome::Passed | Outcome::NotApplicable => {}
         }
@@ -110,7 +159,7 @@ mod tests {
     #[test]
     fn names_are_unique_and_intervals_are_whole_ticks() {
         let mut names = BTreeSet::new();
-        for test in STAGES.into_iter().flatten() {
+        for test in all() {
             assert!(names.insert(test.name), "{}", test.name);
             assert!(test.interval.is_none_or(|time| time.as_secs().is_multiple_of(TICK.as_secs())), "{}", test.name);
         }

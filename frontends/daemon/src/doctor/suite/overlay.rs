@@ -14,16 +14,13 @@ use crate::doctor::confirm::Probe;
 use crate::doctor::container::{Container, FORBIDDEN, OTHER_INTERFACE};
 use crate::doctor::round::Round;
 
-/// The most hosts that one container probes.
-const MAX_PEERS: usize = 32;
-
 /// Finding the other hosts' containers may read the store, so failures are repeated slowly.
 pub(super) const TEST: Test = Test { retry: every(30), subjects, ..Test::of_containers("overlay traffic", run) };
 
 fn subjects(round: &Round<'_>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut chosen = Vec::new();
-    for id in round.containers() {
+    for id in super::clients(round) {
         if let Some((network, _)) = round.endpoint(&id)
             && network.settings.driver.has_stored_peers()
             && seen.insert(&network.id)
@@ -35,6 +32,8 @@ fn subjects(round: &Round<'_>) -> Vec<String> {
 }
 
 fn run(round: &Round<'_>, id: &str) -> Outcome {
+    // The board cannot relate a network's finding to another host's tunnel, so the order matters.
+    round.wait_for(tunnel::TEST.name);
     let Some(container) = Container::open(round, TEST.name, FindingCode::OverlayTrafficLost, id) else {
         return Outcome::NotApplicable;
     };
@@ -66,7 +65,7 @@ fn peers<'a>(container: &Container<'_>, inventory: &'a Inventory) -> Vec<&'a End
 
     let mut chosen = Vec::new();
     for endpoint in endpoints {
-        if chosen.len() < MAX_PEERS && hosts.remove(&endpoint.host) {
+        if hosts.remove(&endpoint.host) {
             chosen.push(endpoint);
         }
     }

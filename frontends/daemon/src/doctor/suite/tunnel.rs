@@ -36,7 +36,7 @@ fn subjects(round: &Round<'_>) -> Vec<String> {
     if round.is_background() {
         return others.map(|host| host.id.to_string()).collect();
     }
-    round.sample_hosts(others.filter(|host| round.diagnosis().tunnels_to(&host.id).is_some()).collect())
+    others.filter(|host| round.diagnosis().tunnels_to(&host.id).is_some()).map(|host| host.id.to_string()).collect()
 }
 
 fn run(round: &Round<'_>, id: &str) -> Outcome {

@@ -25,7 +25,7 @@ fn subjects(round: &Round<'_>) -> Vec<String> {
     if round.scope != Scope::Peers {
         return Vec::new();
     }
-    round.sample_hosts(round.hosts().iter().filter(|host| !host.this).collect())
+    round.hosts().iter().filter(|host| !host.this).map(|host| host.id.to_string()).collect()
 }
 
 fn run(round: &Round<'_>, id: &str) -> Outcome {

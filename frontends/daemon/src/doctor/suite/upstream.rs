@@ -1,5 +1,6 @@
 //! Tests that a container's queries for public names reach a resolver, through the servers in its resolv.conf.
 
+pub(super) mod outage;
 mod public;
 mod silence;
 
@@ -10,8 +11,8 @@ use engine::{Culprit, Fault, Outcome};
 use explain::observation::Route;
 use explain::query::ResolverConfig;
 use explain::{Family, Request};
-use model::FindingCode;
 use model::view::KeptFor;
+use model::{FindingCode, Subject};
 use probe::path::liveness::DnsStatus;
 
 use super::Test;
@@ -27,7 +28,7 @@ const FOREIGN_NAME: &str = "trunkline.invalid.";
 /// The server that rootless Podman adds before those of the host. It is not the user's choice, and not on the LAN.
 const PASTA_FORWARDER: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The time for a lookup. Trunkline's server tries the next upstream server after two and a half seconds.
-const LOOKUP_WAIT: Duration = Duration::from_secs(4);
+const LOOKUP_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) const TEST: Test = Test::of_containers("upstream DNS", run);
 
@@ -55,7 +56,17 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
         );
         return Outcome::Confirmed(container.finding(container.code, &message).into());
     }
-    probe(&container, &resolver)
+
+    // In an outage, each probe takes seconds, and containers that use the same servers would only repeat the warning.
+    let group = format!("{} {:?} {:?}", container.network.name, resolver.servers, resolver.forwarders);
+    if round.has_concluded(TEST.name, &group) {
+        return Outcome::NotApplicable;
+    }
+    let outcome = probe(&container, &resolver);
+    if matches!(&outcome, Outcome::Warning(warning) if warning.finding.object == Subject::Dns) {
+        round.conclude(TEST.name, &group);
+    }
+    outcome
 }
 
 /// Returns a server that was chosen for the container, if it has a route to none of them although the host has one.
@@ -118,6 +129,13 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
             Culprit::Machine(upstream.server),
             container.finding(container.code, &message),
         ));
+    }
+
+    let is_established = matches!(upstream.sender, Sender::Host) || container.has_responded(TEST.name, upstream.server);
+    if matches!(upstream.status, DnsStatus::Silent | DnsStatus::Unreachable)
+        && let Some(warning) = outage::explain(upstream.sender, upstream.server, is_established)
+    {
+        return warning;
     }
 
     let service = format!("{}/udp", SocketAddr::new(upstream.server, plan::dns::PORT));

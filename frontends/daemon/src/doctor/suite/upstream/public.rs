@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 
 use engine::Outcome;
+use explain::Family;
 use probe::path::liveness::DnsStatus;
 
-use super::{LOOKUP_WAIT, Upstream};
+use super::{LOOKUP_WAIT, Upstream, outage};
 use crate::doctor::container::Container;
-use crate::doctor::sender::Sender;
+use crate::doctor::sender::{SHORT_WAIT, Sender};
 
 /// The role under which a server that has resolved a public name is remembered.
 const PUBLIC_RESOLVER: &str = "public resolver";
@@ -24,20 +25,19 @@ pub(super) fn try_name(
     let sender = container.sender();
     let server = upstream.server;
     let has_passed = container.has_responded(PUBLIC_RESOLVER, server);
-    if (has_passed || status == DnsStatus::Public) && !resolves_uncached(sender, servers) {
-        // Ask directly, because a forwarder can turn a refusal into a failure. A new refusal is suspect: dnsmasq also
-        // refuses when it has lost its upstream servers.
-        if !has_passed && upstream.sender.uncached_status(server, LOOKUP_WAIT) == DnsStatus::Refused {
-            return Outcome::Skipped(format!("{server} refuses example.com, but may serve only some domains"));
+    // A host without a default route is offline on purpose.
+    let is_expected = has_passed || status == DnsStatus::Public || Sender::Host.router(Family::of(server)).is_some();
+    if is_expected && !resolves_uncached(sender, servers) {
+        if upstream.sender.uncached_status(server, 2 * SHORT_WAIT) != DnsStatus::Answered {
+            return outage::behind(server);
         }
         return container.inconclusive(&format!(
-            "DNS server {server} responds to {}, but does not resolve new public names; hint: check that server's \
-             internet access and its own upstream servers",
+            "DNS server {server} resolves new public names, but the lookups of {0} fail; hint: run `trunkline explain \
+             --dns {0} example.com`",
             sender.name()
         ));
     }
     if status < DnsStatus::Public {
-        // The site may have no internet access.
         return Outcome::Skipped(format!("{server} responds, but did not resolve a public name"));
     }
 

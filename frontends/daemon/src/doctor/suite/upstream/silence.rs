@@ -17,21 +17,21 @@ use crate::doctor::sender::{Sender, WAIT};
 ///
 /// A site without DNS looks the same, so this is no fault. A host without a default route is offline on purpose.
 pub(super) fn of_host(inherited: &[IpAddr]) -> Outcome {
-    let reason = "no DNS server responds to this host either, so the site may have none".to_owned();
     let Some(server) = inherited.iter().find(|server| Sender::Host.router(Family::of(**server)).is_some()) else {
-        return Outcome::Skipped(reason);
+        return Outcome::Skipped("no DNS server responds to this host either, so the site may have none".into());
     };
 
     // The first queries were too brief for a distant server.
     let wait = WAIT / inherited.len() as u32;
     if let Some(slow) = inherited.iter().find(|server| Sender::Host.dns_status(**server, wait) >= DnsStatus::Failed) {
-        return Outcome::Skipped(format!("DNS server {slow} responds slowly or only at times"));
+        return Outcome::Unknown(format!("DNS server {slow} responds slowly or only at times"));
     }
 
     let message = "containers cannot resolve public names, because the DNS server that they inherit does not respond \
-                   to this host either; hint: check that server, or replace it in /etc/resolv.conf";
+                   to this host either; hint: check the internet connection and that server, or replace it in \
+                   /etc/resolv.conf";
     let warning = Finding::new(FindingCode::HostResolverSilent, Subject::Dns, server.to_string(), message);
-    Outcome::Doubtful { reason, warning }
+    Outcome::Warning(warning.into())
 }
 
 /// Returns why it would be no fault if the container got no response.
