@@ -1,5 +1,7 @@
 //! Tests which containers get which URL. They are written in the notation of `popular.txt`.
 
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::web::UrlSettings;

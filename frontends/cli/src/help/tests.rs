@@ -47,7 +47,7 @@ fn root_help_lists_each_command_in_one_group() {
         let mut described = GROUPS.iter().flat_map(|(_, names)| *names);
         assert!(described.all(|name| help.contains(&format!("\n  {name} "))), "{help}");
         assert!(OTHER_GROUPS.iter().all(|(_, names)| help.contains(&names.join(", "))), "{help}");
-        assert!(help.contains("Getting started:\n  setup "), "{help}");
+        assert!(help.contains("Getting started:\n  expose "), "{help}");
         assert!(!help.contains("\n  man "), "{help}");
     }
 }

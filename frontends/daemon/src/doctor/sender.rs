@@ -125,7 +125,7 @@ impl<'a> Sender<'a> {
     /// `client`, or `None` if that cannot be simulated. The handshake is not completed, so no program sees it.
     pub(super) fn accepts(self, client: IpAddr, own: SocketAddr) -> Option<bool> {
         let flow = Flow { source: Some(client), ..flow(Protocol::Tcp, own) };
-        match self.act(&Action::Simulate { flow, wait_ms: WAIT.as_millis() as u32 })? {
+        match self.act(&Action::Simulate { flow, network: None, is_unused: false, wait_ms: WAIT.as_millis() as u32 })? {
             Answer::Outcome(Outcome::Completed) => Some(true),
             Answer::Outcome(Outcome::Refused | Outcome::Silent) => Some(false),
             _ => None,

@@ -57,8 +57,14 @@ fn route(destination: &str, via: Option<&str>) -> Route {
 }
 
 fn join_json(routes: Vec<Route>, allows_runtime_gateway: bool) -> Value {
-    serde_json::to_value(join_response(JoinedLink { link: "tl0".into(), ifname: None, routes, allows_runtime_gateway }))
-        .unwrap()
+    serde_json::to_value(join_response(JoinedLink {
+        link: "tl0".into(),
+        ifname: None,
+        routes,
+        allows_runtime_gateway,
+        may_use_bridge: false,
+    }))
+    .unwrap()
 }
 
 #[test]
@@ -83,6 +89,7 @@ fn join_response_uses_requested_interface_name() {
             ifname,
             routes: Vec::new(),
             allows_runtime_gateway: false,
+            may_use_bridge: false,
         }))
         .unwrap()
     };
