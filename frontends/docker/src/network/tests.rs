@@ -62,7 +62,7 @@ fn join_json(routes: Vec<Route>, allows_runtime_gateway: bool) -> Value {
         ifname: None,
         routes,
         allows_runtime_gateway,
-        may_use_bridge: false,
+        may_use_bridge: None,
     }))
     .unwrap()
 }
@@ -89,7 +89,7 @@ fn join_response_uses_requested_interface_name() {
             ifname,
             routes: Vec::new(),
             allows_runtime_gateway: false,
-            may_use_bridge: false,
+            may_use_bridge: None,
         }))
         .unwrap()
     };

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use testkit::until_eq;
+use testkit::{until, until_eq};
 
 use super::{PORTS, Server};
 use crate::fixtures::dual_stack::DualStackLan;
@@ -37,4 +37,11 @@ fn status_lists_services_until_they_are_removed() {
     server.node.docker("rm web dns");
     expect("web", "");
     expect("dns", "");
+
+    server.run("web", "-p 8096:8096 --label trunkline.port=81");
+    server.run("dns", "--network lan --label trunkline.port=http");
+    expect("web", "- problem");
+    for code in ["[expose_failed]", "[invalid_label]"] {
+        until!(server.node.daemon.cli(["check"]).unwrap().to_string().contains(code));
+    }
 }
