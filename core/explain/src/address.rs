@@ -9,7 +9,7 @@ use crate::inventory::{Side, Site};
 use crate::query::Outcome;
 use crate::round::{Interface, Round};
 use crate::trail::Handoff;
-use crate::{Cause, Family, Protocol, Status, Step, StepKind};
+use crate::{Cause, Family, Protocol, Status, Step, StepKind, containers};
 
 const DHCP_SERVER_PORT: u16 = 67;
 /// How long to wait for a "port unreachable" error from the DHCP server's machine, in milliseconds.
@@ -29,14 +29,18 @@ pub(crate) fn duplicate(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Opti
     let owners = case.solicit(at, &own)?;
     let (address, other) = owners.into_iter().find(|(_, mac)| Some(*mac) != at.link.mac)?;
 
+    let remedy = match containers::details(case, side) {
+        Some(found) if endpoint.lease.is_some() => {
+            format!("let the container get another. {}", found.run(case, "restart"))
+        }
+        _ => format!("exclude it from the network's range and restart {}", side.name),
+    };
+    let fix = format!("Change the address of {other}, or {remedy}");
     let summary = format!("Another device, {other}, also has the address {address} of {}", side.name);
     Some(
         Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, case.place_of(at), summary)
             .note("Neighbors send their packets to whichever of the two answered last")
-            .with_fix(format!(
-                "Change the address of {other}, or exclude it from the network's range and restart {}",
-                side.name
-            )),
+            .with_fix(fix),
     )
 }
 

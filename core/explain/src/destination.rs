@@ -92,7 +92,7 @@ impl<'a> Search<'a, '_> {
                 Announcement::Found(addresses, step)
                     if !lan::networks(case).any(|it| it.settings.mdns && source.is_on(&it.id)) =>
                 {
-                    Destination::Missing(vec![names::unheard(source, &addresses, step)])
+                    Destination::Missing(vec![names::not_received(source, &addresses, step)])
                 }
                 _ => own,
             });
@@ -111,7 +111,7 @@ impl<'a> Search<'a, '_> {
         }
         if source.name.parse().is_ok_and(|own| !lan::is_in_subnets(case, own)) {
             // The router may have a reflector.
-            step = names::unheard(source, &addresses, step).with_status(Status::Warning);
+            step = names::not_received(source, &addresses, step).with_status(Status::Warning);
         }
         if let Some(family) = self.family {
             addresses.retain(|address| Family::of(*address) == family);

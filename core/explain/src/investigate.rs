@@ -11,6 +11,7 @@ use crate::observation::Space;
 use crate::path::{Path, Tested};
 use crate::query::Observer;
 use crate::runtime::Selector;
+use crate::url::Url;
 use crate::{
     Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, Verdict, lan, multicast, processes,
     several, step, verdict, web,
@@ -25,11 +26,15 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     let mut case = Case::new(inventory, observer);
     case.url = request.url()?;
     case.is_from_lan = request.source.is_empty();
-    let first = investigate(&case, request)?;
-
-    let Some((next, step)) = case.redirect.take().filter(|_| first.verdict == Verdict::Reachable) else {
+    let mut first = investigate(&case, request)?;
+    if first.verdict != Verdict::Reachable {
         return Ok(first);
-    };
+    }
+    if let Some(caveat) = multicast_caveat(&case, &first) {
+        first.summary = format!("{}. {caveat}", first.summary);
+    }
+
+    let Some((next, step)) = case.redirect.take() else { return Ok(first) };
     case.url = Some(next);
     let mut second = investigate(&case, request)?;
     if second.verdict == Verdict::Reachable {
@@ -43,6 +48,13 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     second.summary = format!("{}. {}", step.summary, second.summary);
     second.steps.insert(0, Step::ok(step.kind, step.place, step.summary));
     Ok(second)
+}
+
+/// Says how to test the one step of a `.local` URL that no probe on this host can: the way of a device's query.
+fn multicast_caveat(case: &Case<'_>, report: &Report) -> Option<String> {
+    let url = case.url.as_ref().filter(|url| case.is_from_lan && lan::names::label(&url.host).is_some())?;
+    let by_address = Url { host: report.destination.address?.to_string(), ..url.clone() };
+    Some(format!("If a device opens only {by_address}, its VPN, access point or switch blocks multicast DNS"))
 }
 
 fn investigate<'a>(case: &'a Case<'a>, request: &Request) -> Result<Report, Error> {

@@ -91,6 +91,8 @@ pub enum NetworkMode {
     Network(String),
     /// It shares the namespace of another container.
     Shared,
+    /// It shares the namespace of a removed container. This command recreates it, if it is a Compose service.
+    Orphaned(Option<String>),
     /// It shares the host's namespace.
     Host,
     /// It has no network on purpose.

@@ -55,7 +55,10 @@ pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> 
             fail(Cause::NoReply, "closes the connection without a response").with_status(Status::Unknown)
         }
         WebResponse::Silent => {
-            fail(Cause::NoReply, "accepts connections, but does not respond in time").with_status(Status::Unknown)
+            let step = fail(Cause::NoReply, "accepts connections, but does not respond in time");
+            let restart = containers::details(case, side).map(|found| found.run(case, "restart"));
+            let fix = restart.map(|restart| format!("If this persists, the program hangs. {restart}"));
+            Step { status: Status::Unknown, fix, ..step }
         }
     };
 

@@ -216,8 +216,8 @@ impl Choices {
         if members.iter().any(|service| service.decision == Decision::Expose) {
             return Ok(());
         }
-        let telling = members.iter().min_by_key(|service| service.decision == Decision::Skip(Skip::NoPorts));
-        match telling {
+        let relevant = members.iter().min_by_key(|service| service.decision == Decision::Skip(Skip::NoPorts));
+        match relevant {
             Some(Service { container, decision: Decision::Skip(reason), .. }) => {
                 let hint = if matches!(reason, Skip::UnknownSidecar(_)) { "; hint: name it with --port" } else { "" };
                 Err(Error::Invalid(format!("cannot expose {}: {reason}{hint}", container.name)))

@@ -39,6 +39,8 @@ pub enum ServiceState {
     Running,
     /// It is waiting for its address, or its health check has not passed.
     NotReady,
+    /// It has a web page, but no `.local` name, although its network announces them.
+    Unnamed,
     /// Its container is not running.
     Stopped,
     /// A finding names it.
@@ -82,12 +84,21 @@ impl Service {
         let reachable = listeners.iter().filter(|listener| is_reachable(view, listener));
         let ports: BTreeSet<u16> = reachable.map(SocketAddr::port).collect();
         let unmapped = ports.into_iter().find_map(|port| urls::of_listener(&endpoint, port));
+        let url = urls::mapped(&endpoint).into_iter().next().or(unmapped);
+
+        let state = if view.not_ready {
+            ServiceState::NotReady
+        } else if url.is_some() && network.settings.mdns && view.mdns_names.is_empty() {
+            ServiceState::Unnamed
+        } else {
+            ServiceState::Running
+        };
         Self {
             name: view.name.clone(),
             endpoint: Some(view.id.clone()),
-            state: if view.not_ready { ServiceState::NotReady } else { ServiceState::Running },
+            state,
             lan_name: view.mdns_names.first().cloned(),
-            url: urls::mapped(&endpoint).into_iter().next().or(unmapped),
+            url,
             address: view.ips().next(),
             open: open_ports(network, view),
         }
@@ -97,8 +108,10 @@ impl Service {
 /// Sorts `services`, and marks those that one of the `findings` names.
 pub(crate) fn with_findings(services: &[Service], findings: &[Finding]) -> Vec<Service> {
     let mut services = services.to_vec();
+    let of_containers = findings.iter().filter(|it| matches!(it.object, Subject::Endpoint | Subject::Container));
+    let named: BTreeSet<&String> = of_containers.map(|finding| &finding.name).collect();
     for service in &mut services {
-        if findings.iter().any(|finding| finding.object == Subject::Endpoint && finding.name == service.name) {
+        if named.contains(&service.name) {
             service.state = ServiceState::Problem;
         }
     }

@@ -13,6 +13,7 @@ pub(crate) mod names;
 mod notes;
 mod objects;
 pub(crate) mod podman;
+mod recreate;
 mod starting;
 pub(crate) mod survey;
 pub(crate) mod watch;

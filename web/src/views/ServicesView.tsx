@@ -17,6 +17,7 @@ const STATES: Record<Service["state"], { health: Health; label: string }> = {
   running: { health: "ok", label: "Running" },
   stopped: { health: "unknown", label: "Stopped" },
   not_ready: { health: "warning", label: "Not ready" },
+  unnamed: { health: "warning", label: "No name" },
   problem: { health: "down", label: "Problem" },
 };
 
@@ -81,7 +82,7 @@ function Totals({ services }: { services: Service[] }) {
       <h2>Services</h2>
       {Object.entries(STATES).map(([state, { health, label }]) => {
         const total = services.filter((service) => service.state === state).length;
-        const text = state === "problem" ? "with a problem" : label.toLowerCase();
+        const text = state === "problem" ? "with a problem" : state.replace("_", " ");
         return total > 0 && <HealthBadge key={state} health={health} label={`${total} ${text}`} />;
       })}
     </div>

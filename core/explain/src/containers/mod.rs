@@ -231,8 +231,12 @@ impl Found {
                 .with_fix(self.run(case, &format!("network connect {network}"))),
             NetworkMode::Shared => step
                 .note("It shares the network of another container, which has stopped or restarted since")
-                .note("If that container was recreated, this one must be recreated too")
                 .with_fix(format!("Make sure that the other container is running. {}", self.run(case, "restart"))),
+            NetworkMode::Orphaned(command) => {
+                let fix = command.as_ref().map(|command| case.run_in(&Site::host(&self.host), "", command));
+                step.note("It shares the network of a container that has been removed or recreated")
+                    .with_fix(fix.unwrap_or_else(|| format!("Recreate {name}")))
+            }
             NetworkMode::Host | NetworkMode::None => step.with_fix(format!("Recreate {name} with a network")),
         })
     }

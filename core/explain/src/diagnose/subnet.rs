@@ -61,7 +61,10 @@ pub(super) fn differs_from_parent(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Optio
     let network = case.inventory.network(place.network_id.as_ref()?)?;
     let name = case.name(handoff.at.site);
     let lan = step::list(subnets);
-    let fix = if network.settings.dhcp {
+    let is_leased = crate::lan::endpoints(case).any(|it| it.lease.is_some() && it.ips().any(|address| address == own));
+    let fix = if is_leased {
+        "Its lease is from the previous router. Wait a minute for a new one, and then run `trunkline check`".into()
+    } else if network.settings.dhcp {
         format!("Remove or correct any static address of {name}, and recreate it")
     } else {
         format!("Recreate network {} with the subnet {lan}, or with the right parent interface", network.name)

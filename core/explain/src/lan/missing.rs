@@ -15,8 +15,8 @@ use crate::{Cause, Place, Status, Step, StepKind, containers, diagnose};
 
 pub(super) const LIST_URLS: &str = "To list the services and their URLs, run `trunkline status`";
 
-/// Explains a name without an answer. `was_asked` is whether a query could be sent.
-pub(super) fn explain(case: &Case<'_>, label: &str, was_asked: bool) -> Announcement {
+/// Explains a name without an answer. `was_queried` is whether a query could be sent.
+pub(super) fn explain(case: &Case<'_>, label: &str, was_queried: bool) -> Announcement {
     let name = format!("{label}{SUFFIX}");
     let this = &case.inventory.this;
     let findings = case.observer.findings();
@@ -28,7 +28,7 @@ pub(super) fn explain(case: &Case<'_>, label: &str, was_asked: bool) -> Announce
         if let Some(step) = known_obstacle(case, &name, network, endpoint, &findings) {
             return Announcement::Broken(step);
         }
-        if was_asked || !names::holds(endpoint, label) {
+        if was_queried || !names::holds(endpoint, label) {
             return Announcement::Broken(unanswered(case, label, endpoint));
         }
         let summary = format!("{} holds {name}, but no query for it could be sent", endpoint.name);

@@ -27,6 +27,9 @@ pub(crate) const DEVICE: &str = "LAN device";
 /// The interface identifier of the simulated IPv6 client. Neither SLAAC nor a person would choose it.
 const CLIENT_ID: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0x7472, 0x756e, 0x6b6c, 0x696e);
 
+const LASTING_RULE: &str = "A rule that you add by hand lasts until the container restarts. Also allow the interfaces \
+    lan+ in its own settings. For Gluetun, put \"iptables -A INPUT -i lan+ -j ACCEPT\" in /iptables/post-rules.txt";
+
 /// Returns the networks that devices on a LAN can reach.
 pub(crate) fn networks<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NetworkView> + use<'a> {
     case.inventory.networks.iter().filter(|network| network.driver != DriverKind::Overlay)
@@ -101,6 +104,9 @@ fn simulate<'a>(case: &'a Case<'a>, path: &Path<'a>, endpoint: &EndpointView) ->
 
     for step in steps.iter_mut().filter(|step| step.status == Status::Failed) {
         *step = for_all_devices(step.clone(), from, subnet);
+        if endpoint.exposed.is_some() && step.cause == Some(Cause::FirewallDrop) {
+            *step = step.clone().note(LASTING_RULE);
+        }
     }
     let summary = format!("A request from {from} is simulated on network {}", endpoint.network);
     steps.insert(0, Step::ok(StepKind::Switch, Place::default(), summary));

@@ -85,7 +85,7 @@ fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
 }
 
 /// Reports a `source` that the `answer` with `addresses` does not reach.
-pub(crate) fn unheard(source: &Side<'_>, addresses: &[IpAddr], answer: Step) -> Step {
+pub(crate) fn not_received(source: &Side<'_>, addresses: &[IpAddr], answer: Step) -> Step {
     let summary = format!("{} is not on the LAN, so multicast DNS does not reach it", source.name);
     let fix = format!("Use the address {}, or a name in your DNS server", step::list(addresses.first()));
     Step::failed(StepKind::Dns, Cause::DnsNameNotFound, Place::default(), summary).note(answer.summary).with_fix(fix)

@@ -227,7 +227,7 @@ impl DnsManager {
             if problems.is_empty() && self.is_silent_in(cx, &sandbox) {
                 let message = format!(
                     "trunkline-dns does not answer in the container, so only Docker resolves its names; hint: \
-                     restart it, and check that the container does not use port {REDIRECT_PORT}"
+                     restart trunkline-dns, and check that the container does not use port {REDIRECT_PORT}"
                 );
                 findings.push(findings::endpoint_finding(FindingCode::DnsRedirectBroken, endpoint, message));
             }

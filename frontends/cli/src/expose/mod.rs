@@ -18,7 +18,7 @@ use crate::{prompt, setup};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait while no further service becomes ready. That outlasts a DHCP attempt, whose error says why.
-const PATIENCE: Duration = Duration::from_secs(75);
+const STALL_TIMEOUT: Duration = Duration::from_secs(75);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -142,7 +142,7 @@ fn change(session: &Session, request: &ExposeRequest, format: TextOrJson) -> Res
 fn await_services(daemon: &mut Client, requested: &ExposeReport) -> Result<ExposeReport, Error> {
     let mut report = requested.clone();
     let mut fewest = usize::MAX;
-    let mut deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + STALL_TIMEOUT;
     loop {
         // The daemon's list lacks a container until it has caught up with the runtime.
         let current = daemon.send(&call::exposed())?.services;
@@ -157,7 +157,7 @@ fn await_services(daemon: &mut Client, requested: &ExposeReport) -> Result<Expos
         let pending = report.services.iter().filter(|service| service.state == ExposeState::Pending).count();
         if pending < fewest {
             fewest = pending;
-            deadline = Instant::now() + PATIENCE;
+            deadline = Instant::now() + STALL_TIMEOUT;
         }
         if pending == 0 || Instant::now() > deadline {
             return Ok(report);

@@ -61,6 +61,9 @@ pub(crate) struct Args {
     /// Output format
     #[arg(long, value_enum, default_value = "text")]
     format: TextOrJson,
+    /// Whether `trunkline expose` follows, whose services do not go through the runtime's driver.
+    #[arg(skip)]
+    is_for_expose: bool,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -111,7 +114,14 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 
 /// Creates the default network, and leaves standard output to `trunkline expose`.
 pub(crate) fn run_for_expose(session: &Session) -> Result<u8, Error> {
-    let args = Args { parent: None, driver: None, name: DEFAULT_NAME.into(), dry_run: false, format: TextOrJson::Text };
+    let args = Args {
+        parent: None,
+        driver: None,
+        name: DEFAULT_NAME.into(),
+        dry_run: false,
+        format: TextOrJson::Text,
+        is_for_expose: true,
+    };
     match set_up_or_roll_back(&args, session)? {
         Ok(report) => {
             report.print_briefly();
@@ -196,7 +206,7 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
         changes.check_signals()?;
         add_to_runtime(args, installed, &network, changes, &mut report)?;
     }
-    if let Some(trial) = trial {
+    if let Some(trial) = trial.filter(|_| !args.is_for_expose) {
         changes.check_signals()?;
         trial.finish(args, session, &runtimes, &mut report)?;
     }

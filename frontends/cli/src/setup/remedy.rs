@@ -72,7 +72,14 @@ mod tests {
     use crate::output::TextOrJson;
 
     fn hint_for(code: FindingCode, machine: &str) -> String {
-        let args = Args { parent: None, driver: None, name: "iot".into(), dry_run: false, format: TextOrJson::Text };
+        let args = Args {
+            parent: None,
+            driver: None,
+            name: "iot".into(),
+            dry_run: false,
+            format: TextOrJson::Text,
+            is_for_expose: false,
+        };
         hint(&args, &Finding::new(code, Subject::Network, "lan", "silence; hint: start the server"), machine).unwrap()
     }
 

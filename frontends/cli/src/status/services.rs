@@ -73,6 +73,7 @@ fn cells(service: &Service) -> [Line; 4] {
     let state = match service.state {
         ServiceState::Running => Line::new(Tone::Good, "running"),
         ServiceState::NotReady => Line::new(Tone::Warning, "not ready"),
+        ServiceState::Unnamed => Line::new(Tone::Warning, "no name"),
         ServiceState::Stopped => Line::new(Tone::Dim, "stopped"),
         ServiceState::Problem => Line::new(Tone::Bad, "problem"),
     };

@@ -24,7 +24,11 @@ pub(crate) type Described = (Container, Option<PathBuf>);
 pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::Result<Vec<Described>> {
     let client = Client::new(socket.to_owned());
     if let Selector::Id(owner, id) = selector {
-        return if *owner == runtime { Ok(vec![described(runtime, &inspect(&client, id)?)]) } else { Ok(Vec::new()) };
+        return if *owner == runtime {
+            Ok(vec![described(&client, runtime, &inspect(&client, id)?)])
+        } else {
+            Ok(Vec::new())
+        };
     }
 
     let all = true;
@@ -47,7 +51,7 @@ pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::
     for summary in listed {
         match inspect(&client, &summary.id) {
             Ok(details) if owner.as_ref().is_some_and(|owner| !is_sidecar(&details, owner, &ids)) => {}
-            Ok(details) if is_match(runtime, &details, selector) => found.push(described(runtime, &details)),
+            Ok(details) if is_match(runtime, &details, selector) => found.push(described(&client, runtime, &details)),
             Err(error) if is_timeout(&error) && found.is_empty() => return Err(error),
             // The container may have been removed since the listing.
             _ => {}
@@ -131,8 +135,14 @@ fn inspect(client: &Client, name: &str) -> io::Result<ContainerDetails> {
     client.container(name)
 }
 
-fn described(runtime: Runtime, details: &ContainerDetails) -> Described {
-    let container = describe(runtime, details);
+fn described(client: &Client, runtime: Runtime, details: &ContainerDetails) -> Described {
+    let mut container = describe(runtime, details);
+    if let Some(owner) = details.host_config.network_mode.strip_prefix("container:")
+        && inspect(client, owner).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    {
+        container.mode = NetworkMode::Orphaned(super::recreate::command(runtime, &details.config.labels));
+    }
+
     let is_running = container.state == RunState::Running;
     (container, is_running.then(|| format!("/proc/{}/ns/net", details.state.pid).into()))
 }

@@ -1,6 +1,6 @@
 //! Reads a runtime's events, and stops as soon as Docker begins to shut down.
 //!
-//! Docker stops accepting connections first, and then sends the events of its stopping containers. A request in response
+//! Docker stops accepting connections, and then sends the events of its stopping containers. A request in response
 //! to one would wait in systemd's socket, and start Docker again. Docker also closes its idle connections at once
 //! (`Server.Shutdown` in Go's net/http), so one of those reveals the shutdown in time.
 

@@ -11,7 +11,7 @@ use model::{Runtime, compose};
 use crate::app::App;
 use crate::docker::client::Client;
 use crate::docker::objects::{ContainerDetails, ContainerSummary};
-use crate::docker::{describe, starting};
+use crate::docker::{describe, recreate, starting};
 
 /// A container in its runtime's listing.
 pub(crate) struct Listed {
@@ -67,6 +67,10 @@ impl Listed {
 
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.summary.labels.get(key).map(String::as_str)
+    }
+
+    pub(crate) fn recreate_command(&self) -> Option<String> {
+        recreate::command(self.runtime, &self.summary.labels)
     }
 
     pub(crate) fn is_running(&self) -> bool {

@@ -91,7 +91,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
         Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector)?)),
         Query::In(space, action) => {
             let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
-            let mut answer = probe::path::act_beside(&namespace, dns_namespace(app, action).as_ref(), action)?;
+            let mut answer = probe::path::act_with_dns(&namespace, dns_namespace(app, action).as_ref(), action)?;
             if let Answer::Resolver(config) = &mut answer {
                 add_own_forwarders(app, &namespace, config);
             }

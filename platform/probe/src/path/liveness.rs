@@ -12,14 +12,13 @@ use hickory_proto::rr::{DNSClass, Name, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use kernel::Namespace;
 use kernel::sys::PacketSocket;
-use model::mdns;
 use packet::UdpFrame;
 use rustix::event::PollFlags;
 
 use crate::path::decode::Decoder;
 use crate::path::filter::{self, Select};
 use crate::path::tap::{self, Tap};
-use crate::path::{DNS_PORT, links, procfs, sending, solicit};
+use crate::path::{DNS_PORT, links, mdns, procfs, sending, solicit};
 
 /// The time between repetitions of a request.
 const REPEAT: Duration = Duration::from_millis(500);
@@ -157,22 +156,15 @@ pub fn mdns_addresses(namespace: &Namespace, source: IpAddr, label: &str, limit:
     let link = interfaces(namespace)?.into_iter().find(has_source).ok_or(io::ErrorKind::AddrNotAvailable)?;
     // This keeps the response from reaching another program.
     let reserved = namespace.run(|| UdpSocket::bind((source, 0)))?;
-    let group: IpAddr = if source.is_ipv4() { mdns::GROUP_IPV4.into() } else { mdns::GROUP_IPV6.into() };
-    let request = UdpFrame {
-        source_mac: link.mac.ok_or(io::ErrorKind::Unsupported)?,
-        destination_mac: packet::multicast_mac(group),
-        source: reserved.local_addr()?,
-        destination: (group, mdns::PORT).into(),
-        hop_limit: 1,
-        payload: &query,
-    };
+    let client = reserved.local_addr()?;
+    let request = mdns::frame(&link, client, &query)?;
 
     let socket = namespace.run(PacketSocket::open)?;
-    socket.listen(link.index, filter::untruncated(Select::Probe(request.source.port())))?;
+    socket.listen(link.index, filter::untruncated(Select::Probe(client.port())))?;
     let deadline = Instant::now() + limit;
     let mut buffer = [0; 2048];
     while Instant::now() < deadline {
-        socket.send(link.index, &request.build())?;
+        socket.send(link.index, &request)?;
         let next_send = deadline.min(Instant::now() + REPEAT);
         while Instant::now() < next_send && tap::wait(&socket, PollFlags::IN, next_send) {
             if let Some(response) = UdpFrame::parse(socket.receive(&mut buffer)?.bytes)

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use explain::observation::Link;
 use kernel::sys::PacketSocket;
-use model::mdns::{GROUP_IPV4, PORT};
+use model::mdns::{GROUP_IPV4, GROUP_IPV6, PORT};
 use packet::UdpFrame;
 use rustix::event::PollFlags;
 
@@ -54,12 +54,14 @@ pub(crate) fn addresses(interface: &str, label: &str) -> io::Result<Vec<IpAddr>>
     Ok(found.into_iter().take(MAX_ITEMS).collect())
 }
 
-fn frame(link: &Link, source: SocketAddr, payload: &[u8]) -> io::Result<Vec<u8>> {
+/// Builds the Ethernet frame of a query from `source`.
+pub(super) fn frame(link: &Link, source: SocketAddr, payload: &[u8]) -> io::Result<Vec<u8>> {
+    let group: IpAddr = if source.is_ipv4() { GROUP_IPV4.into() } else { GROUP_IPV6.into() };
     let frame = UdpFrame {
         source_mac: link.mac.ok_or(io::ErrorKind::Unsupported)?,
-        destination_mac: packet::multicast_mac(GROUP_IPV4.into()),
+        destination_mac: packet::multicast_mac(group),
         source,
-        destination: (GROUP_IPV4, PORT).into(),
+        destination: (group, PORT).into(),
         hop_limit: HOP_LIMIT,
         payload,
     };

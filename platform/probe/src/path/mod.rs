@@ -43,14 +43,14 @@ const MAX_FLOWS: usize = 40;
 /// # Errors
 /// Fails if the namespace cannot be entered or a socket cannot be opened. A probe that fails is not an error.
 pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
-    act_beside(namespace, None, action)
+    act_with_dns(namespace, None, action)
 }
 
 /// Like [`act`], but sends a simulated request from the namespace of the network's DNS server, if there is one.
 ///
 /// # Errors
 /// See [`act`].
-pub fn act_beside(namespace: &Namespace, dns: Option<&Namespace>, action: &Action) -> io::Result<Answer> {
+pub fn act_with_dns(namespace: &Namespace, dns: Option<&Namespace>, action: &Action) -> io::Result<Answer> {
     let sibling = dns.and_then(|dns| dns.run(simulate::Sibling::open).ok());
     let wait = |milliseconds: &u32| Duration::from_millis((*milliseconds).into()).min(MAX_WAIT);
     namespace.run(|| match action {

@@ -43,7 +43,7 @@ pub(super) fn local_names(scene: &Scene<'_>) -> Outcome {
     until!(!web.resolve("printer.local").is_empty());
     let _server = web.netns.enter(|| TcpListener::bind("[::]:8080").unwrap()).unwrap();
     until!(scene.trunkline(&format!("explain {user}web.local:8080")).is_ok());
-    until!(scene.trunkline("check").is_ok_and(|report| report.contains(".local")));
+    until!(scene.trunkline("check -v").is_ok_and(|report| report.contains(".local")));
     Ok(())
 }
 

@@ -10,12 +10,6 @@ use crate::doctor::round::{Round, Scope};
 
 /// The label with the services that a container needs, such as `vpn:service_started:true,db:service_healthy:false`.
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
-/// The label with a project's files, separated by commas.
-const CONFIG_FILES: &str = "com.docker.compose.project.config_files";
-/// The label with the files that were passed to `--env-file`.
-const ENVIRONMENT_FILES: &str = "com.docker.compose.project.environment_file";
-/// The label with the directory to which a project's paths are relative.
-const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 
 pub(super) const TEST: Test = Test { retry: every(10), ..Test::audit("containers", Scope::Check, run) };
 
@@ -109,7 +103,7 @@ fn not_running(container: &Listed) -> Option<Finding> {
     let hint = if ["port is already allocated", "address already in use"].iter().any(|text| message.contains(text)) {
         let label = "on a LAN network, replace 80:PORT with the label trunkline.port=PORT";
         format!("publish another host port ({label}), then {}", recreate(container))
-    } else if is_disconnected || container.label(CONFIG_FILES).is_some() {
+    } else if is_disconnected || container.recreate_command().is_some() {
         format!("once the cause is gone, {}", recreate(container))
     } else {
         format!("once the cause is gone, run `{} start {name}`", container.runtime)
@@ -127,25 +121,5 @@ fn not_ready(container: &Listed, problem: &str) -> Finding {
 }
 
 fn recreate(container: &Listed) -> String {
-    compose_command(container).map_or_else(|| "recreate the container".into(), |command| format!("run `{command}`"))
-}
-
-/// Returns the command that recreates a Compose service from any directory.
-fn compose_command(container: &Listed) -> Option<String> {
-    let mut words = vec!["-p", container.label(compose::PROJECT)?];
-    let files = container.label(CONFIG_FILES)?;
-    let directory = container.label(WORKING_DIR)?;
-    if files.split(',').next()?.rsplit_once('/')?.0 != directory {
-        words.extend(["--project-directory", directory]);
-    }
-    for (flag, list) in [("-f", files), ("--env-file", container.label(ENVIRONMENT_FILES).unwrap_or_default())] {
-        for file in list.split_terminator(',') {
-            words.extend([flag, file]);
-        }
-    }
-    words.extend(["up", "-d", "--force-recreate", container.label(compose::SERVICE)?]);
-
-    // An image can set these labels, so they must not reach a shell unchecked.
-    let is_plain = words.concat().chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./".contains(letter));
-    is_plain.then(|| format!("{} compose {}", container.runtime, words.join(" ")))
+    container.recreate_command().map_or_else(|| "recreate the container".into(), |command| format!("run `{command}`"))
 }

@@ -100,9 +100,10 @@ fn connect(container: &Container<'_>, router: Option<IpAddr>, address: IpAddr, m
 
     let url = url(container.endpoint, address, mapping);
     let client = router.map(|router| router.to_string()).unwrap_or_default();
+    let path = if url.contains("://") { url.clone() } else { format!("{client} {socket}") };
     let message = format!(
         "{url} does not accept connections from the LAN, although the container listens on port {}; hint: run \
-         `trunkline explain {client} {socket}` to find the rule or route that stops them",
+         `trunkline explain {path}` to find the rule or route that stops them",
         mapping.own
     );
     report(container, container.code, &message)
