@@ -60,7 +60,8 @@ fn read_listeners(lans: &[&NetworkView]) -> Listeners {
 /// Returns the containers for which an address is kept, and those that are waiting to be exposed, by name.
 fn detached(app: &App, lans: &[&NetworkView]) -> BTreeMap<String, Service> {
     let mut services = BTreeMap::new();
-    for kept in lans.iter().flat_map(|network| &network.kept_addresses) {
+    let all_kept = || lans.iter().flat_map(|network| &network.kept_addresses);
+    for kept in all_kept() {
         if let (KeptFor::Stopped, Some(name)) = (kept.reason, &kept.name) {
             let service = Service::detached(name.clone(), ServiceState::Stopped);
             services.insert(name.clone(), Service { address: Some(kept.address), ..service });
@@ -71,11 +72,8 @@ fn detached(app: &App, lans: &[&NetworkView]) -> BTreeMap<String, Service> {
     let Some(report) = followed.filter(|report| report.warnings.is_empty()) else { return services };
 
     // The address of an exposed container is kept after its removal too, so the runtime's list decides.
-    let mut addresses = BTreeMap::new();
-    for name in app.engine.exposed().stopped().into_values() {
-        if let Some(Service { address: Some(address), .. }) = services.remove(&name) {
-            addresses.insert(name, address);
-        }
+    for name in app.engine.exposed().stopped().values() {
+        services.remove(name);
     }
     for chosen in report.services {
         let state = match chosen.state {
@@ -84,7 +82,7 @@ fn detached(app: &App, lans: &[&NetworkView]) -> BTreeMap<String, Service> {
             ExposeState::Failed => ServiceState::Problem,
             _ => continue,
         };
-        let address = addresses.get(&chosen.container).copied();
+        let address = all_kept().find(|kept| kept.name.as_ref() == Some(&chosen.container)).map(|kept| kept.address);
         let service = Service::detached(chosen.container.clone(), state);
         services.insert(chosen.container, Service { lan_name: chosen.name, url: chosen.url, address, ..service });
     }

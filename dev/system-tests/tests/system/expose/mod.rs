@@ -161,6 +161,7 @@ fn assert_ports(server: &Server<'_>, web: &Container) {
     let _listener = web.netns.enter(|| TcpListener::bind(at(bridge.trim(), 8096))).unwrap().unwrap();
     let url = SocketAddr::new(server.resolve("web"), 80);
     until!(laptop.enter(|| TcpStream::connect_timeout(&url, ATTEMPT)).unwrap().is_ok());
+    until!(server.node.daemon.cli(["check", "-v"]).unwrap().stdout.contains("service (1)"));
 }
 
 /// Returns the laptop's addresses.

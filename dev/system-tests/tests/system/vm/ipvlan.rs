@@ -339,7 +339,8 @@ fn local_names_resolve_on_the_lan_the_host_and_in_containers() {
     host.add_address("eth0", "192.168.1.250/24").unwrap();
     let fixture = TestHost::start(&host);
     let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
-    fixture.ok("network create -d ipvlan -o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 --gateway 192.168.1.1 lan");
+    fixture
+        .ok("network create -d ipvlan -o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 --gateway 192.168.1.1 lan");
     fixture.ok("run -d --net lan --name web --ip 192.168.1.20 sleep 3600");
 
     for (client, address) in [(&router, "192.168.1.1"), (&host, "192.168.1.250")] {
