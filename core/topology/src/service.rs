@@ -121,8 +121,7 @@ pub(crate) fn with_findings(services: &[Service], findings: &[Finding]) -> Vec<S
 
 fn is_reachable(view: &EndpointView, listener: &SocketAddr) -> bool {
     let is_on_lan = listener.ip().is_unspecified() || view.ips().any(|own| own == listener.ip());
-    let mut private = view.private_ports.iter().filter(|(protocol, _)| *protocol == PortProtocol::Tcp);
-    is_on_lan && view.exposed.is_none() && !private.any(|(_, ports)| ports.contains(&listener.port()))
+    is_on_lan && view.exposed.is_none() && !view.is_private_tcp_port(listener.port())
 }
 
 /// Summarizes the rules of `plan::ports`.

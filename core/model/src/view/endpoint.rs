@@ -140,6 +140,11 @@ impl EndpointView {
         })
     }
 
+    /// Returns whether the container's TCP `port` is one of its `private_ports`.
+    pub fn is_private_tcp_port(&self, port: u16) -> bool {
+        self.private_ports.iter().any(|(protocol, ports)| *protocol == PortProtocol::Tcp && ports.contains(&port))
+    }
+
     /// Returns whether both endpoints belong to one container.
     pub fn is_same_container(&self, other: &Self) -> bool {
         if self.host != other.host {

@@ -65,6 +65,7 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 fn listeners(container: &Container<'_>, address: IpAddr) -> Option<Vec<SocketAddr>> {
     let endpoint = container.endpoint;
     let mut sockets = liveness::tcp_listeners(&container.sender().open()?).ok()?;
+    sockets.retain(|socket| !endpoint.is_private_tcp_port(socket.port()));
     if endpoint.exposed.is_none() {
         return Some(sockets);
     }
