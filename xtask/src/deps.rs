@@ -17,7 +17,7 @@ enum Layer {
     Core,
     /// Access to the kernel, the network and the stores.
     Platform,
-    /// Observation and probes for `trunkline explain` and `check`, which combine other platform crates.
+    /// Observation and probes for `trunkline explain`, `check` and `setup`, which combine other platform crates.
     Probe,
     Engine,
     /// Membership, certificates and the managed etcd.
@@ -78,7 +78,7 @@ impl Layer {
             Frontend => &[Core, Platform, Probe, Engine, Cluster, Api, Protocol],
             // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
-            Binary => &[Core, Platform, Engine, Api, Frontend],
+            Binary => &[Core, Platform, Probe, Engine, Api, Frontend],
             Bench => &[Core, Platform, Probe, Engine, Cluster, Api, Frontend, Plugin, Protocol, Shim, Testkit],
             Shim | Xtask => &[],
         };

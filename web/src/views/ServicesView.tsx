@@ -80,7 +80,7 @@ function Totals({ services }: { services: Service[] }) {
   return (
     <div className="service-totals">
       <h2>Services</h2>
-      {Object.entries(STATES).map(([state, { health, label }]) => {
+      {Object.entries(STATES).map(([state, { health }]) => {
         const total = services.filter((service) => service.state === state).length;
         const text = state === "problem" ? "with a problem" : state.replace("_", " ");
         return total > 0 && <HealthBadge key={state} health={health} label={`${total} ${text}`} />;

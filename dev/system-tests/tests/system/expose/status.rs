@@ -15,7 +15,9 @@ fn status_lists_services_until_they_are_removed() {
         until_eq(name, &expected.to_owned(), || {
             let status = server.node.ok("status");
             let row = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-            Vec::from_iter(row.split_whitespace().filter(|word| !word.starts_with("192.168."))).join(" ")
+            // The third cell is the address, which the router chooses.
+            let cells = row.split_whitespace();
+            Vec::from_iter(cells.clone().take(2).chain(cells.skip(3))).join(" ")
         });
     };
 
