@@ -43,7 +43,7 @@ fn status_lists_services_until_they_are_removed() {
     server.run("web", "-p 8096:8096 --label trunkline.port=81");
     server.run("dns", "--network lan --label trunkline.port=http");
     expect("web", "- problem");
-    for code in ["[expose_failed]", "[invalid_label]"] {
-        until!(server.node.daemon.cli(["check"]).unwrap().to_string().contains(code));
+    for code in ["expose_failed", "invalid_label"] {
+        until!(server.node.daemon.cli(["check"]).unwrap().stdout.contains(code));
     }
 }
