@@ -11,6 +11,8 @@ use crate::overlay::DOCKER_BRIDGE;
 /// The table's name.
 pub const NAME: &str = "trunkline-docker-ports";
 
+const HELD_BRIDGES: &str = "held_bridges";
+
 /// The mark with which the table's two families tell each other about a packet.
 const MARK: u32 = u32::from_be_bytes(*b"trnk");
 
@@ -21,12 +23,12 @@ pub fn table(elements: BTreeSet<Element>, has_port_filter: bool) -> Table {
         .with("checked", crate::port_filter::CHECKED)
         .with("mark", MARK);
     let empty = Table::new(Text::new(NAME), FindingCode::PolicyNotEnforced, rules);
-    Table { is_needed: !elements.is_empty(), elements, ..empty }
+    Table { is_needed: !elements.is_empty(), elements, switch: Some(HELD_BRIDGES), ..empty }
 }
 
 /// Cuts the bridge's ports off from the host, unless they are known.
 pub fn hold() -> Element {
-    Element::new("held_bridges", [Field::Name(DOCKER_BRIDGE.into())])
+    Element::new(HELD_BRIDGES, [Field::Name(DOCKER_BRIDGE.into())])
 }
 
 /// Exempts a port from [`hold`].

@@ -4,7 +4,9 @@
 //! `nft` process, so whatever changes with an ordinary attach is an [`Element`] of a set, which netlink can change.
 //!
 //! Every packet in a namespace pays for each base chain on its path, even an empty one. A table therefore has one
-//! filter chain per hook where it can, which only selects packets for regular chains.
+//! filter chain per hook where it can, which only selects packets for regular chains. Their rules start with an aligned
+//! header field where they can, because the kernel compares those without a function call (`nft_payload_fast_eval`).
+//! `udp dport` first needs one for the protocol, but `th dport` does not.
 //!
 //! Other versions of nft read these tables too. Those before 1.1.2 crash on a set that a later version declared with
 //! `type`, so all sets use `typeof`. In a user namespace, recent kernels reject a whole table if one rule rewrites a
@@ -54,6 +56,9 @@ pub struct Table {
     pub sets: BTreeMap<String, Set>,
     /// The contents of the sets.
     pub elements: BTreeSet<Element>,
+    /// A set without whose elements the chains of its family have nothing to do. While it is empty, that family's table
+    /// is dormant, which takes its chains off their hooks.
+    pub switch: Option<&'static str>,
     /// The interfaces whose forwarded traffic the host's other firewalls must accept, with their subnets.
     pub forwarded: BTreeMap<LinkName, Vec<IpNet>>,
 }
@@ -99,6 +104,7 @@ impl Table {
             fallback: None,
             sets,
             elements: BTreeSet::new(),
+            switch: None,
             forwarded: BTreeMap::new(),
         }
     }
@@ -113,6 +119,12 @@ impl Table {
     /// Returns the same table as one that must not exist.
     pub fn unneeded(self) -> Self {
         Self { is_needed: false, ..self }
+    }
+
+    /// Returns the family that has the [`Self::switch`], and whether its table should be dormant.
+    pub fn dormancy(&self) -> Option<(Family, bool)> {
+        let switch = self.switch?;
+        Some((self.sets.get(switch)?.family, self.elements_of(switch).next().is_none()))
     }
 
     /// Returns the commands that fill the sets, except with the elements that are not safe to write as text.

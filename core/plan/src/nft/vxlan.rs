@@ -13,6 +13,9 @@ pub(super) const HOST_PRIORITY: u32 = 0x7472_0000;
 /// The priority that tags VXLAN packets from unknown addresses, and stays with the frames inside them.
 pub(super) const UNKNOWN_PRIORITY: u32 = 0x7473_0000;
 
+/// The sets of the hosts' IPv4 and IPv6 addresses.
+const MEMBERS: [&str; 2] = ["members4", "members6"];
+
 /// The rules for the VXLAN packets of this host's overlays.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VxlanPolicy {
@@ -22,6 +25,8 @@ pub struct VxlanPolicy {
     pub overlays: BTreeMap<(u16, Vni), VxlanSenders>,
     /// The underlay addresses of the cluster's hosts.
     pub members: BTreeSet<IpAddr>,
+    /// The address on which this host receives their packets.
+    pub own: Option<IpAddr>,
     /// The ports whose packets are not exempt from connection tracking, because the host's firewall may need it.
     pub tracked: BTreeSet<u16>,
     /// The ports and VNIs of the cluster's unencrypted overlays, on which other hosts trust this host's address.
@@ -46,7 +51,7 @@ impl VxlanPolicy {
     pub fn table(&self) -> Table {
         let rules = self.ports.iter().map(|port| self.rules(*port)).collect();
         let table = Table::new(Text::new("trunkline-vxlan"), FindingCode::OverlayFilterMissing, rules);
-        let elements = self.members.iter().map(|host| Element::address(["members4", "members6"], *host)).collect();
+        let elements = self.members.iter().map(|host| Element::address(MEMBERS, *host)).collect();
         Table { is_needed: !self.ports.is_empty(), elements, ..table }
     }
 
@@ -70,19 +75,26 @@ impl VxlanPolicy {
         }
 
         let trusted = self.trusted.iter().chain(self.overlays.keys()).filter(|(other, _)| *other == port);
-        // The VNI is followed by a reserved byte, which must be zero.
-        let trusted_headers: BTreeSet<u32> = trusted.map(|(_, vni)| vni.get() << 8).collect();
+        let trusted_headers: BTreeSet<u32> = trusted.map(|(_, vni)| header(vni.get())).collect();
+        let selection = if trusted_headers.is_empty() {
+            include_str!("vxlan_encrypted.nft")
+        } else {
+            include_str!("vxlan_plain.nft")
+        };
 
         let is_closed = !restricted.is_empty() && restricted.len() == vnis.len();
-        let untracked = if self.tracked.contains(&port) { Vec::new() } else { vnis.clone() };
-        Text::new(include_str!("vxlan.nft"))
+        let untracked = if self.tracked.contains(&port) { &[] } else { &vnis[..] };
+        let untracked: Vec<u32> = untracked.iter().copied().map(header).collect();
+        Text::from_iter([Text::new(include_str!("vxlan.nft")), Text::new(selection)])
+            .with("own", self.own)
+            .with("ip", self.own.map(|own| element::for_family(["ip", "ip6"], own)))
+            .with("members", self.own.map(|own| element::for_family(MEMBERS, own)))
             .with("peers", Text::from_iter(peers))
             .with("closed_peers", Text::from_iter(closed_peers))
             .with("port", port)
             .with("egress_bridge", crate::overlay::GATEWAY_BRIDGE)
             .with("host_priority", HOST_PRIORITY)
             .with("unknown_priority", UNKNOWN_PRIORITY)
-            .when("if_vxlan", !trusted_headers.is_empty())
             .with("trusted_headers", Vec::from_iter(trusted_headers))
             .with("vnis", vnis)
             .when("if_exclusive", self.exclusive.contains(&port))
@@ -91,6 +103,11 @@ impl VxlanPolicy {
             .with("restricted", restricted)
             .with("untracked", untracked)
     }
+}
+
+/// Returns the word of the VXLAN header that has `vni`. Its last byte is reserved, and must be zero.
+fn header(vni: u32) -> u32 {
+    vni << 8
 }
 
 /// Fills in a rule about an overlay's configured peer.

@@ -1,6 +1,7 @@
 //! Tests of an overlay that spans two Docker hosts with a shared etcd.
 
 mod by_name;
+mod host_cost;
 mod mss;
 mod neighbors;
 mod outage;
@@ -144,36 +145,45 @@ fn namespace(node: &DockerHost<'_>, container: &str) -> Sandbox {
 
 #[test]
 fn docker_containers_cannot_use_vxlan_port() {
+    assert_tunnel_port_is_closed("", 4789);
+}
+
+#[test]
+fn docker_containers_cannot_use_wireguard_port() {
+    assert_tunnel_port_is_closed("-o encrypted=true", 4799);
+}
+
+fn assert_tunnel_port_is_closed(options: &str, tunnel: u16) {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let store = format!("etcd://{}", etcd.addresses());
     let flags = ["--store", &store, "--advertise", "eth0", "--host-name", "h1"];
     let _other = testkit::TestDaemon::start_with(&underlay.hosts[1], &flags).unwrap();
     let node = node(&underlay, &etcd, 0);
-    // These sockets simulate the other host's VXLAN device, which sends from a different port for each flow.
-    let [first, second, peer_vxlan] = [40000, 40001, 4789]
+    // These sockets simulate the other host's tunnel. VXLAN sends from a different port for each flow.
+    let [first, second, peer_tunnel] = [40000, 40001, tunnel]
         .map(|port| underlay.hosts[1].enter(|| UdpSocket::bind(("192.168.56.12", port)).unwrap()).unwrap());
     let bind =
         |container, port| namespace(&node, container).enter(|| UdpSocket::bind(("0.0.0.0", port)).unwrap()).unwrap();
     node.docker("network create plain");
     node.start_container("--net plain", "early");
     // Take the port before the host has an overlay.
-    let early = bind("early", 4789);
+    let early = bind("early", tunnel);
     early.send_to(b"early", first.local_addr().unwrap()).unwrap();
-    assert_eq!(first.recv_from(&mut [0; 8]).unwrap().1.port(), 4789);
-    node.docker(&format!("{OVERLAY} --subnet 10.9.0.0/24 app"));
+    assert_eq!(first.recv_from(&mut [0; 8]).unwrap().1.port(), tunnel);
+    node.docker(&format!("{OVERLAY} {options} --subnet 10.9.0.0/24 app"));
     node.start_container("--net app", "late");
-    for (container, attacker, peer) in [("early", early, first), ("late", bind("late", 4789), second)] {
+    for (container, attacker, peer) in [("early", early, first), ("late", bind("late", tunnel), second)] {
         let ordinary = bind(container, 5000);
         attacker.send_to(b"capture", peer.local_addr().unwrap()).unwrap();
-        ordinary.send_to(b"inject", "192.168.56.12:4789").unwrap();
+        ordinary.send_to(b"inject", ("192.168.56.12", tunnel)).unwrap();
         ordinary.send_to(b"ordinary", peer.local_addr().unwrap()).unwrap();
         let (length, from) = peer.recv_from(&mut [0; 16]).unwrap();
         assert_eq!(length, "ordinary".len(), "{container}");
-        peer.send_to(b"overlay packet", "192.168.56.11:4789").unwrap();
+        peer.send_to(b"overlay packet", ("192.168.56.11", tunnel)).unwrap();
         peer.send_to(b"reply", from).unwrap();
         ordinary.recv(&mut [0; 16]).unwrap();
-        for socket in [&attacker, &peer_vxlan] {
+        for socket in [&attacker, &peer_tunnel] {
             socket.set_nonblocking(true).unwrap();
             assert!(socket.recv(&mut [0; 16]).is_err(), "{container}: {socket:?}");
         }

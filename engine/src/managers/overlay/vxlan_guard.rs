@@ -103,6 +103,7 @@ impl OverlayManager {
         guard.has_unregistered_members = policy.members.len() > registered;
         drop(registry);
 
+        policy.own = cx.this_host.address().local;
         let ports = vxlan_ports(&policy);
         if verify || ports != vxlan_ports(&guard.policy) {
             policy.tracked = tracked_ports(cx, &ports, &guard.policy.tracked);

@@ -16,6 +16,7 @@ const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 
 // Message types (`nf_tables_msg_types`).
+const NEW_TABLE: u16 = 0;
 pub(super) const GET_TABLE: u16 = 1;
 pub(super) const DELETE_TABLE: u16 = 2;
 pub(super) const GET_CHAIN: u16 = 4;
@@ -26,11 +27,15 @@ const DELETE_ELEMENTS: u16 = 14;
 
 // Attribute types.
 const NFTA_TABLE_NAME: u16 = 1;
+pub(super) const NFTA_TABLE_FLAGS: u16 = 2;
 const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
 const NFTA_LIST_ELEM: u16 = 1;
 const NFTA_SET_ELEM_KEY: u16 = 1;
 const NFTA_DATA_VALUE: u16 = 1;
+
+/// The flags of a table whose chains are not on their hooks (NFT_TABLE_F_DORMANT).
+pub(super) const DORMANT: [u8; 4] = 1_u32.to_be_bytes();
 
 /// The sequence number of every message in a batch. The kernel copies that of the first change into its notification,
 /// which lets the watcher ignore Trunkline's own changes (nf_tables_api.c, `nf_tables_gen_notify`).
@@ -48,6 +53,14 @@ impl TableRef<'_> {
     pub(super) fn message(self, kind: u16, flags: u16) -> Message {
         let attributes = Attributes::default().text(NFTA_TABLE_NAME, self.1);
         Message { kind: SUBSYSTEM << 8 | kind, flags, family: self.0 as u8, resource: 0, attributes }
+    }
+
+    /// Builds the request that makes the table dormant or wakes it. It would create a missing table, so commit it only
+    /// together with a change that fails without one.
+    pub(super) fn set_dormant(self, is_dormant: bool) -> Message {
+        let flags = if is_dormant { DORMANT } else { [0; 4] };
+        let message = self.message(NEW_TABLE, 0);
+        Message { attributes: message.attributes.bytes(NFTA_TABLE_FLAGS, &flags), ..message }
     }
 
     fn set_message(self, kind: u16, flags: u16, set: &str) -> Message {

@@ -11,18 +11,17 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 pub(super) use message::{BATCH_SEQUENCE, TableRef, commit};
-use message::{DELETE_TABLE, GET_CHAIN, GET_RULE, GET_TABLE};
+use message::{DELETE_TABLE, DORMANT, GET_CHAIN, GET_RULE, GET_TABLE, NFTA_TABLE_FLAGS};
 use netlink_sys::Socket;
 use plan::nft::{Entry, Family, Observed, SetChange, Table, Text};
 
-use super::nfnetlink;
+use super::nfnetlink::{self, Message};
 use super::socket::NetlinkError;
 use crate::sys::netlink;
 use crate::{Error, program};
 
 const FINGERPRINT: &str = "fingerprint";
 
-const NFTA_TABLE_FLAGS: u16 = 2;
 /// The name, hook, policy and type of a chain (`nft_chain_attributes`).
 const CHAIN_DEFINITION: [u16; 4] = [3, 4, 5, 7];
 const NFTA_RULE_CHAIN: u16 = 2;
@@ -53,7 +52,24 @@ pub(super) fn read(table: &Table) -> Result<Option<Observed>, NetlinkError> {
             _ => observed.has_rules = false,
         }
     }
+    observed.has_rules &= follows_switch(&socket, table, &observed)?;
     Ok(Some(observed))
+}
+
+/// Returns whether the family with the [`Table::switch`] is dormant exactly if the kernel's set is empty.
+fn follows_switch(socket: &Socket, table: &Table, observed: &Observed) -> Result<bool, NetlinkError> {
+    let Some((switch, (family, _))) = table.switch.zip(table.dormancy()) else { return Ok(true) };
+    let mut is_dormant = false;
+    TableRef(family, table.name.as_str()).dump(socket, GET_TABLE, |object| {
+        is_dormant = netlink::find(object, NFTA_TABLE_FLAGS) == Some(&DORMANT);
+    })?;
+    Ok(observed.sets.get(switch).is_some_and(|entries| entries.is_empty() == is_dormant))
+}
+
+/// Builds the request that makes a table follow its [`Table::switch`].
+fn flip_switch(table: &Table) -> Option<Message> {
+    let (family, is_dormant) = table.dormancy()?;
+    Some(TableRef(family, table.name.as_str()).set_dormant(is_dormant))
 }
 
 /// Creates or replaces `table` with its elements in one transaction.
@@ -90,7 +106,10 @@ fn record_fingerprint(table: &Table, loaded: &Text) -> Result<(), NetlinkError> 
         // Another program has already changed the table.
         return Err(NetlinkError::of(libc::EAGAIN));
     }
-    commit(fingerprint_table(table).change(&SetChange::Add(FINGERPRINT.into(), vec![entry])))
+
+    let mut messages = fingerprint_table(table).change(&SetChange::Add(FINGERPRINT.into(), vec![entry]));
+    messages.extend(flip_switch(table));
+    commit(messages)
 }
 
 /// Deletes `table` if it exists.
@@ -99,13 +118,18 @@ pub(super) fn delete(table: &Table) -> Result<(), NetlinkError> {
     commit(parts.iter().map(|part| part.message(DELETE_TABLE, 0)).collect())
 }
 
-/// Applies `changes` to the sets of `table` in one transaction.
+/// Applies `changes` to the sets of `table` in one transaction, which also follows its [`Table::switch`].
 pub(super) fn update(table: &Table, changes: &[SetChange]) -> Result<(), NetlinkError> {
     let mut messages = Vec::new();
+    let mut is_switched = false;
     for change in changes {
         let (SetChange::Flush(set) | SetChange::Delete(set, _) | SetChange::Add(set, _)) = change;
+        is_switched |= table.switch == Some(set);
         let set = table.sets.get(set).ok_or(NetlinkError::of(libc::ENOENT))?;
         messages.extend(TableRef(set.family, table.name.as_str()).change(change));
+    }
+    if is_switched {
+        messages.extend(flip_switch(table));
     }
     commit(messages)
 }
@@ -143,7 +167,10 @@ fn fingerprint(socket: &Socket, table: &Table, parts: &[TableRef<'_>]) -> Result
     table.rules.hash(&mut hasher);
 
     for part in parts {
-        part.dump(socket, GET_TABLE, |object| (part.0, netlink::find(object, NFTA_TABLE_FLAGS)).hash(&mut hasher))?;
+        part.0.hash(&mut hasher);
+        if table.dormancy().is_none_or(|(family, _)| family != part.0) {
+            part.dump(socket, GET_TABLE, |object| netlink::find(object, NFTA_TABLE_FLAGS).hash(&mut hasher))?;
+        }
         part.dump(socket, GET_CHAIN, |chain| {
             CHAIN_DEFINITION.map(|kind| netlink::find(chain, kind)).hash(&mut hasher);
         })?;
