@@ -1,9 +1,10 @@
 //! Loads the [port filter](crate::port_filter) in advance, reports the ports that lack it, and rejects the containers
-//! that cannot do without it.
+//! that cannot do without it. Also trims its flow tables.
 //!
 //! The code that creates or repairs a port installs its filter.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Problem, Subject};
@@ -18,6 +19,12 @@ use crate::managers::overlay::OverlayManager;
 use crate::port_filter::protect::PortPlan;
 use crate::port_filter::{PortId, Segment, protect};
 use crate::registry::Registry;
+
+/// The intervals at which flow tables are trimmed, normally and while a port has many new flows.
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+const BUSY_TRIM_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of deleted flows from which a port counts as busy. A trimmed table has room for 16,384 more.
+const BUSY_FLOWS: usize = 2048;
 
 pub(crate) struct PortFilterManager {
     overlay: Arc<OverlayManager>,
@@ -130,7 +137,23 @@ fn always_filters(network: &Network) -> bool {
     network.settings.driver.is_overlay() || network.settings.guard
 }
 
+/// Trims the flow tables until the engine stops.
+fn trim_flows(cx: &Context) {
+    let mut due = Instant::now() + TRIM_INTERVAL;
+    while cx.threads.signal.wait(cx.threads.signal.wakes(), due.saturating_duration_since(Instant::now())) {
+        if Instant::now() >= due {
+            let is_busy = cx.filters.trim_flows() >= BUSY_FLOWS;
+            due = Instant::now() + if is_busy { BUSY_TRIM_INTERVAL } else { TRIM_INTERVAL };
+        }
+    }
+}
+
 impl Manager for PortFilterManager {
+    fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
+        let context = Arc::clone(cx);
+        cx.threads.spawn("flows", move || trim_flows(&context))
+    }
+
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         require_filter(cx, network, endpoint).map_err(Error::kernel("attach to network", &network.name))
     }

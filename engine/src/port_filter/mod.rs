@@ -251,6 +251,24 @@ impl PortFilters {
         self.0.lock().flush()
     }
 
+    /// Frees the flows that the isolated ports no longer need. Returns the most that one port had.
+    pub(crate) fn trim_flows(&self) -> usize {
+        let state = self.0.lock();
+        let Some(program) = state.program.clone() else { return 0 };
+        let ports = state.tracked_ports();
+        drop(state);
+
+        let mut most = 0;
+        for port in ports {
+            match program.trim_flows(port) {
+                Ok(deleted) => most = most.max(deleted),
+                // The port may just have lost its policies.
+                Err(error) => tracing::debug!(port, %error, "failed to trim the flow tables of a port"),
+            }
+        }
+        most
+    }
+
     /// Returns the number of frames that this engine's program has dropped for `reason`.
     pub(crate) fn drops(&self, reason: Reason) -> u64 {
         self.0.lock().program.as_ref().and_then(|program| program.drops(reason).ok()).unwrap_or_default()

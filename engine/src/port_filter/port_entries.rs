@@ -76,6 +76,11 @@ impl State {
         self.ports.iter().filter(|(_, port)| is_inside(port)).map(|(id, _)| id.clone()).collect()
     }
 
+    /// Returns the numbers of the ports that have flow tables.
+    pub(super) fn tracked_ports(&self) -> Vec<u16> {
+        self.ports.values().filter(|port| port.has_flow_tables).map(|port| port.number).collect()
+    }
+
     /// Returns the ID of the segment of `interface` and the index of its uplink. Each is 0 if there is none.
     fn surroundings(&self, interface: &Interface) -> (u32, u32) {
         let segment = interface.segment.as_ref().and_then(|segment| self.segments.get(segment));

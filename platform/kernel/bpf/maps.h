@@ -70,11 +70,6 @@ struct owner_key {
     struct address address;
 };
 
-struct peer_key {
-    u32 ruleset;
-    struct address address;
-};
-
 struct peer {
     // 0 if no selector matches the peer.
     u32 class;
@@ -83,7 +78,14 @@ struct peer {
     u32 is_dns_server;
 };
 
-// The keys of the prefix trees start with the number of the following bits that count.
+// The keys of the prefix trees start with the number of the following bits that count. A hash table allocates all of
+// its buckets in advance, whereas an empty tree costs nothing, so policies use trees even for exact keys.
+struct peer_key {
+    u32 bits;
+    u32 ruleset;
+    struct address address;
+};
+
 struct range {
     u32 bits;
     u32 ruleset;
@@ -114,7 +116,7 @@ struct { MAP_FIELDS(HASH, 1 << 15, struct station, u32, BPF_F_NO_PREALLOC); } st
 struct { MAP_FIELDS(HASH, 1 << 16, struct source, u8, BPF_F_NO_PREALLOC); } sources SECTION(".maps");
 // The number of the port to which the host routes an address.
 struct { MAP_FIELDS(HASH, 1 << 14, struct owner_key, u32, BPF_F_NO_PREALLOC); } owners SECTION(".maps");
-struct { MAP_FIELDS(HASH, 1 << 18, struct peer_key, struct peer, BPF_F_NO_PREALLOC); } peers SECTION(".maps");
+struct { MAP_FIELDS(LPM_TRIE, 1 << 18, struct peer_key, struct peer, BPF_F_NO_PREALLOC); } peers SECTION(".maps");
 // The class of the addresses in a profile's `ipBlock` rules.
 struct { MAP_FIELDS(LPM_TRIE, 1 << 22, struct range, u32, BPF_F_NO_PREALLOC); } ranges SECTION(".maps");
 // The protocols and ports that a profile allows with a class.

@@ -83,6 +83,24 @@ INLINE bool pull(struct __sk_buff *skb, u32 length) {
 // Copies bytes that have been pulled. Fails if the frame is too short.
 #define LOAD(skb, offset, to) (bpf_skb_load_bytes(skb, offset, &(to), sizeof(to)) == 0)
 
+// Works like LOAD without a call into the kernel, but fails for bytes that have not been pulled. `offset` must be even.
+#define COPY(skb, offset, to) copy(skb, offset, &(to), sizeof(to))
+
+INLINE bool copy(struct __sk_buff *skb, u64 offset, void *to, u32 length) {
+    // The verifier needs a limit on the very register that is added to the pointer. No header starts near it.
+    asm volatile("" : "+r"(offset));
+    if (offset > 0x7fff) {
+        return false;
+    }
+
+    const u8 *from = (const u8 *)(u64)skb->data + offset;
+    if (from + length > (const u8 *)(u64)skb->data_end) {
+        return false;
+    }
+    __builtin_memcpy(to, __builtin_assume_aligned(from, 2), length);
+    return true;
+}
+
 // Returns the end of a packet whose header has `length` as its length after `start`. A batch above 64 KiB has none.
 INLINE u32 find_end(struct __sk_buff *skb, u32 start, u16 length) {
     return length ? start + swap16(length) : skb->gso_size ? skb->len : start;
@@ -97,7 +115,7 @@ INLINE bool parse_ipv4(struct __sk_buff *skb, u32 offset, struct packet *packet)
         u16 checksum;
         u32 source, destination;
     } ip;
-    if (!pull(skb, offset + sizeof ip) || !LOAD(skb, offset, ip)) {
+    if (!pull(skb, offset + sizeof ip) || !COPY(skb, offset, ip)) {
         return false;
     }
 
@@ -128,7 +146,7 @@ INLINE bool parse_ipv6(struct __sk_buff *skb, u32 offset, struct packet *packet)
         u8 next_header, hop_limit;
         u32 source[4], destination[4];
     } ip;
-    if (!pull(skb, offset + sizeof ip) || !LOAD(skb, offset, ip) || ip.version >> 4 != 6) {
+    if (!pull(skb, offset + sizeof ip) || !COPY(skb, offset, ip) || ip.version >> 4 != 6) {
         return false;
     }
 
@@ -203,7 +221,8 @@ INLINE bool parse_transport(struct __sk_buff *skb, struct packet *packet) {
 
     // A first fragment could end before these fields, and have decoys in its padding (RFC 7113).
     u16 header[4];
-    if (packet->transport + sizeof header > packet->end || !LOAD(skb, packet->transport, header)) {
+    if (packet->transport + sizeof header > packet->end || !pull(skb, packet->transport + sizeof header) ||
+        !COPY(skb, packet->transport, header)) {
         return false;
     }
 
@@ -256,11 +275,13 @@ INLINE bool parse(struct __sk_buff *skb, u16 type, struct packet *packet) {
         return true;
     }
 
-    u8 flags;
-    if (packet->transport + TCP_LENGTH > packet->end || !LOAD(skb, packet->transport + 13, flags)) {
+    struct {
+        u8 data_offset, flags;
+    } tcp;
+    if (packet->transport + TCP_LENGTH > packet->end || !COPY(skb, packet->transport + 12, tcp)) {
         return false;
     }
-    packet->type = flags;
+    packet->type = tcp.flags;
     return true;
 }
 

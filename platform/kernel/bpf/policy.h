@@ -12,7 +12,7 @@ INLINE u32 profile_of(const struct port *port, enum direction direction) {
 }
 
 INLINE struct peer find_peer(const struct port *port, const struct address *address) {
-    struct peer_key key = {port->ruleset, *address};
+    struct peer_key key = {ALL_BITS(struct peer_key), port->ruleset, *address};
     const struct peer *peer = bpf_map_lookup_elem(&peers, &key);
     return peer ? *peer : (struct peer){};
 }
@@ -142,7 +142,8 @@ INLINE bool check_flow(const struct port *port, const struct tracker *tracker, c
     }
 
     // A denied flow stays too. Otherwise, the server's next packet would open it in the other direction.
-    flow.expiry = tracker->now + lifetime(&flow, packet);
+    flow.last_use = tracker->now;
+    flow.lifetime = lifetime(&flow, packet);
     save_flow(tracker, &key, &flow, stored, is_connection);
     return is_allowed;
 }
@@ -168,7 +169,7 @@ INLINE bool policy_allows(struct __sk_buff *skb, u32 number, const struct port *
         // They can overtake it on their way through other networks.
         bool is_from_lan = direction == INGRESS && (port->kind == SANDBOX_LINK || port->kind == GUARD_PORT);
         make_fragment_key(packet, direction, &key);
-        return is_from_lan || !profile_of(port, direction) || find_in(tracker.others, &key, tracker.now);
+        return is_from_lan || !profile_of(port, direction) || find_other(&tracker, &key);
     }
 
     if (!is_related(skb, port, &tracker, packet, direction) && !check_flow(port, &tracker, packet, direction)) {
@@ -176,7 +177,7 @@ INLINE bool policy_allows(struct __sk_buff *skb, u32 number, const struct port *
     }
     if (packet->fragment == FIRST_FRAGMENT) {
         make_fragment_key(packet, direction, &key);
-        bpf_map_update_elem(tracker.others, &key, &(struct flow){.expiry = tracker.now + SHORT_LIFETIME}, BPF_ANY);
+        save_other(&tracker, &key, &(struct flow){.last_use = tracker.now, .lifetime = SHORT_LIFETIME});
     }
     return true;
 }

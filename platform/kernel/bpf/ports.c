@@ -123,7 +123,7 @@ SECTION("classifier") int port_filter(struct __sk_buff *skb) {
     }
 
     struct ethernet ethernet;
-    if (!pull(skb, sizeof ethernet) || !LOAD(skb, 0, ethernet)) {
+    if (!pull(skb, sizeof ethernet) || !COPY(skb, 0, ethernet)) {
         return drop(MALFORMED);
     }
     if (port.kind == GUARD_UPLINK) {

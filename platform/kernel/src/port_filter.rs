@@ -40,6 +40,10 @@ pub trait PortFilter: Send + Sync {
     /// Tells the program who opened the `connections` that are older than a port's flow tables. They still need a rule.
     fn add_flows(&self, port: u16, connections: &[Connection]) -> Result<(), Error>;
 
+    /// Frees a port's expired flows. Of the others, it keeps the 16,384 established TCP connections and the 8,192 other
+    /// flows that were used last. Returns the number of deleted flows, and fails if the port has no tables.
+    fn trim_flows(&self, port: u16) -> Result<usize, Error>;
+
     /// Deletes a port's flow tables, if it has any.
     fn untrack(&self, port: u16) -> Result<(), Error>;
 

@@ -20,6 +20,9 @@ use crate::LinkTag;
 /// The lowest class of an address range. The compiler counts its classes from 1.
 const FIRST_RANGE_CLASS: u32 = 1 << 31;
 
+/// The length of a `struct peer_key` after its first field: the ID of the rules, and an address with its version.
+const PEER_BITS: u32 = 2 * u32::BITS + Ipv6Addr::BITS;
+
 /// The first and the last of consecutive services. A service's number is its protocol, followed by its port.
 type ServiceRange = (u128, u128);
 
@@ -110,7 +113,8 @@ impl Rules {
         let mut peer = self.peers.remove(&address).unwrap_or_default();
         change(&mut peer);
 
-        let key = Key { map: Map::Peers, bytes: [maps::words(&[self.id]), maps::address(address)].concat() };
+        let bytes = [maps::words(&[PEER_BITS, self.id]), maps::address(address)].concat();
+        let key = Key { map: Map::Peers, bytes };
         if peer == Peer::default() {
             self.entries.remove(&key);
         } else {

@@ -61,6 +61,10 @@ impl PortFilter for FakeFilter {
         Ok(())
     }
 
+    fn trim_flows(&self, _port: u16) -> Result<usize, Error> {
+        Ok(0)
+    }
+
     fn untrack(&self, _port: u16) -> Result<(), Error> {
         Ok(())
     }

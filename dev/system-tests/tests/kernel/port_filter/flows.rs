@@ -1,6 +1,7 @@
 //! Tests what the program counts as part of a flow.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use kernel::{Connection, PortFilter};
 use model::PortProtocol;
@@ -54,13 +55,15 @@ fn idle_connection_outlasts_floods_and_its_program() {
     let [idle, _] = requests(TCP, 40000);
     connect(&filter, &idle);
 
-    // Each kind alone would fill either table.
+    // These fill the table of other flows, so that the last ones need the spare table.
     for port in 1..17000 {
         let [half_open, closed] = requests(TCP, port);
         assert!(filter.receives(&half_open) && filter.sends(&half_open.reply().with(SYN | ACK)));
         connect(&filter, &closed);
         assert!(filter.receives(&closed.with(FIN | ACK)) && filter.sends(&closed.reply().with(FIN | ACK)));
     }
+
+    assert!(filter.program.trim_flows(PORT).is_ok());
 
     // Neither can another container's connections evict it, because each port has its own tables.
     let mut successor = server();
@@ -69,6 +72,37 @@ fn idle_connection_outlasts_floods_and_its_program() {
     drop(filter);
     successor.apply(SERVES_80);
     assert!(successor.sends(&idle.reply()));
+}
+
+#[test]
+fn port_reaches_its_capacity_without_the_daemon() {
+    let filter = server();
+    let connections = Vec::from_iter((1..=8192).flat_map(|port| requests(TCP, port)));
+    let datagrams = Vec::from_iter((1..=4096).flat_map(|port| requests(UDP, port)));
+    for request in connections.iter().chain(&datagrams) {
+        connect(&filter, request);
+    }
+
+    for request in connections.iter().chain(&datagrams) {
+        assert!(filter.sends(&request.reply()), "{request:?}");
+    }
+}
+
+#[test]
+fn trimming_keeps_the_flows_that_were_used_last() {
+    let filter = server();
+    let old = Vec::from_iter((1..=100).flat_map(|port| requests(UDP, port)));
+    let recent = Vec::from_iter((101..4197).flat_map(|port| requests(UDP, port)));
+    for request in recent.iter().chain(&old) {
+        connect(&filter, request);
+    }
+    // The program's clock counts units of 1.07 seconds.
+    std::thread::sleep(Duration::from_millis(1100));
+    assert!(recent.iter().all(|request| filter.receives(request)));
+
+    assert_eq!(filter.program.trim_flows(PORT).unwrap(), old.len());
+    assert!(recent.iter().all(|request| filter.sends(&request.reply())));
+    assert!(!old.iter().any(|request| filter.sends(&request.reply())));
 }
 
 #[test]

@@ -102,24 +102,26 @@ impl PortFilter for Program {
     }
 
     fn track(&self, port: u16, predecessor: Option<Attachment>) -> Result<bool, Error> {
-        self.with_map(flow_tables::NAME, |tables| {
-            if let Some(predecessor) = predecessor {
-                match flow_tables::inherit(tables, port, predecessor) {
-                    Ok(()) => return Ok(true),
-                    Err(error) => tracing::debug!(%error, "cannot take over the flows of a port"),
-                }
+        if let Some(predecessor) = predecessor {
+            match flow_tables::inherit(&self.maps, port, predecessor) {
+                Ok(()) => return Ok(true),
+                Err(error) => tracing::debug!(%error, "cannot take over the flows of a port"),
             }
-            flow_tables::create(tables, port)?;
-            Ok(false)
-        })
+        }
+        flow_tables::create(&self.maps, port).map_err(|error| Error::io("create BPF flow tables", &error))?;
+        Ok(false)
     }
 
     fn add_flows(&self, port: u16, connections: &[Connection]) -> Result<(), Error> {
-        self.with_map(flow_tables::NAME, |tables| flow_tables::add(tables, port, connections))
+        flow_tables::add(&self.maps, port, connections).map_err(|error| Error::io("fill BPF flow tables", &error))
+    }
+
+    fn trim_flows(&self, port: u16) -> Result<usize, Error> {
+        flow_tables::trim(&self.maps, port).map_err(|error| Error::io("trim BPF flow tables", &error))
     }
 
     fn untrack(&self, port: u16) -> Result<(), Error> {
-        self.with_map(flow_tables::NAME, |tables| flow_tables::delete(tables, port))
+        flow_tables::delete(&self.maps, port).map_err(|error| Error::io("delete BPF flow tables", &error))
     }
 
     fn drops(&self, reason: Reason) -> Result<u64, Error> {

@@ -10,8 +10,11 @@ const BPF_MAP_CREATE: libc::c_long = 0;
 const BPF_MAP_LOOKUP_ELEM: libc::c_long = 1;
 const BPF_MAP_UPDATE_ELEM: libc::c_long = 2;
 const BPF_MAP_DELETE_ELEM: libc::c_long = 3;
+const BPF_MAP_GET_NEXT_KEY: libc::c_long = 4;
 const BPF_PROG_GET_FD_BY_ID: libc::c_long = 13;
 const BPF_MAP_TYPE_LRU_HASH: u32 = 9;
+const BPF_MAP_TYPE_LPM_TRIE: u32 = 11;
+const BPF_F_NO_PREALLOC: u32 = 1;
 
 /// `union bpf_attr` for the commands on a map's elements.
 #[repr(C)]
@@ -30,9 +33,18 @@ pub(super) struct Map {
 }
 
 impl Map {
-    /// Creates a hash table that evicts the least recently used of its `capacity` entries.
+    /// Creates a hash table that evicts the least recently used of its `capacity` entries, and allocates them all now.
     pub(super) fn create_lru(key_size: usize, value_size: usize, capacity: u32) -> io::Result<Self> {
-        let mut request = [BPF_MAP_TYPE_LRU_HASH, key_size as u32, value_size as u32, capacity];
+        Self::create(BPF_MAP_TYPE_LRU_HASH, key_size, value_size, capacity, 0)
+    }
+
+    /// Creates a prefix tree, which allocates each of its at most `capacity` entries when it is added.
+    pub(super) fn create_tree(key_size: usize, value_size: usize, capacity: u32) -> io::Result<Self> {
+        Self::create(BPF_MAP_TYPE_LPM_TRIE, key_size, value_size, capacity, BPF_F_NO_PREALLOC)
+    }
+
+    fn create(kind: u32, key_size: usize, value_size: usize, capacity: u32, flags: u32) -> io::Result<Self> {
+        let mut request = [kind, key_size as u32, value_size as u32, capacity, flags];
         // SAFETY: these are the first fields of the request, which has no pointers. The result is a new descriptor.
         let descriptor = unsafe { OwnedFd::from_raw_fd(bpf(BPF_MAP_CREATE, &mut request)?) };
         Ok(Self { descriptor, key_size, value_size })
@@ -63,6 +75,24 @@ impl Map {
         match self.request(BPF_MAP_DELETE_ELEM, key, None) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
+        }
+    }
+
+    /// Returns the key after `previous`. Returns the first key if there is no such entry, and `None` after the last.
+    pub(super) fn next_key(&self, previous: Option<&[u8]>) -> io::Result<Option<Vec<u8>>> {
+        if previous.is_some_and(|key| key.len() != self.key_size) {
+            return Err(io::Error::from_raw_os_error(libc::EINVAL));
+        }
+
+        let mut next = vec![0; self.key_size];
+        let map = self.descriptor.as_raw_fd().cast_unsigned();
+        let key = previous.map_or(0, |key| key.as_ptr() as u64);
+        let mut request = ElementRequest { map, padding: 0, key, value: next.as_mut_ptr() as u64 };
+        // SAFETY: the key is null or has the size that the kernel reads, and `next` has the size that it writes.
+        match unsafe { bpf(BPF_MAP_GET_NEXT_KEY, &mut request) } {
+            Ok(_) => Ok(Some(next)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
