@@ -20,6 +20,7 @@ use crate::cluster::records::ClusterRecords;
 use crate::cluster::sync::watch_scope::Subscription;
 use crate::cluster::sync::{maintenance, ordering, watcher};
 use crate::config::EngineConfig;
+use crate::context::readings::Readings;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Threads;
 use crate::context::{Context, this_host};
@@ -141,6 +142,7 @@ pub(crate) fn wire(
         config: settings,
         nftables: Nftables::new(Arc::clone(&kernel), Arc::clone(&repairs), config.store_firewall.as_deref()),
         filters: PortFilters::new(Arc::clone(&kernel)),
+        readings: Readings::default(),
         repairs,
         postponed_repairs: Mutex::default(),
         kernel,

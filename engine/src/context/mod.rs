@@ -5,6 +5,7 @@
 
 pub(crate) mod events;
 pub(crate) mod locks;
+pub(crate) mod readings;
 pub(crate) mod system;
 pub(crate) mod this_host;
 pub(crate) mod threads;
@@ -22,6 +23,7 @@ use crate::cluster::queries::QuerySlot;
 use crate::config::EngineConfig;
 use crate::context::events::EventLog;
 use crate::context::locks::Locks;
+use crate::context::readings::Readings;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Threads;
 use crate::diagnosis::repairs::RepairLog;
@@ -39,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) kernel: Arc<dyn Kernel>,
     pub(crate) nftables: Nftables,
     pub(crate) filters: PortFilters,
+    pub(crate) readings: Readings,
     /// The store of networks, endpoints and claims. On a single host, this is the same store as `local`.
     pub(crate) store: Arc<dyn Store>,
     /// The embedded store, for records that only this host reads.

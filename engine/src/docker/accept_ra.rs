@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kernel::Netns;
 use model::{Endpoint, Network};
-use plan::{LinkTag, Op, Sysctl, SysctlFamily};
+use plan::{LinkInfo, LinkTag, Op, Sysctl, SysctlFamily};
 
 use crate::Error;
 use crate::context::Context;
@@ -29,8 +29,14 @@ pub(super) fn router_metric(network: &Network, endpoint: &Endpoint) -> Option<Sy
     (has_ipv6 && !network.settings.driver.is_overlay()).then_some(sysctl)
 }
 
-/// Writes the IPv6 sysctls of the endpoint's interface in the sandbox `at`, as far as the network decides them.
-pub(super) fn apply_accept_ra(cx: &Context, network: &Network, endpoint: &Endpoint, at: &Netns) -> Result<(), Error> {
+/// Writes the IPv6 sysctls of the endpoint's `link` in the sandbox `at`, as far as the network decides them.
+pub(super) fn apply_accept_ra(
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    at: &Netns,
+    link: &LinkInfo,
+) -> Result<(), Error> {
     let mut sysctls = Vec::from_iter(router_metric(network, endpoint));
     if decides_accept_ra(network) {
         sysctls.extend(plan::endpoint(network, endpoint).sysctls);
@@ -46,7 +52,7 @@ pub(super) fn apply_accept_ra(cx: &Context, network: &Network, endpoint: &Endpoi
     // Docker disables IPv6 on an interface without an IPv6 address just before it brings the interface up.
     let is_overwritten = network.settings.accept_ra && endpoint.ep_iface.addrv6.is_none();
     // The first attempt can also fail, because Docker is renaming the interface.
-    if !is_overwritten && apply().is_ok() {
+    if (link.up || !is_overwritten) && apply().is_ok() {
         return Ok(());
     }
 

@@ -255,7 +255,7 @@ pub(super) fn reconcile_staged(
             observed => observed.map_err(Error::kernel("inspect container", endpoint.display_name()))?,
         };
         let Some(link) = observed.into_iter().next() else { continue };
-        accept_ra::apply_accept_ra(cx, network, endpoint, &at)?;
+        accept_ra::apply_accept_ra(cx, network, endpoint, &at, &link.info)?;
 
         let attachment = Attachment { path: sandbox.path, namespace: sandbox.id, process: None, sandbox: None };
         persist::set_handoff(
@@ -269,6 +269,8 @@ pub(super) fn reconcile_staged(
         announce_moved_link(cx, network, &moved, &link.info);
         // The managers configure all of the endpoint's interfaces together.
         let connected = managers.egress.repair_link(cx, network, &moved);
+        // The reading above cannot be shared. It precedes the watch, so no event would report what it has missed.
+        let _shared = cx.readings.share(&moved.attachment.namespace);
         let configured = hold::configure_moved_link(cx, managers, network, &moved, &link.info, UP_TIMEOUT);
         let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &moved));
         return connected.and(configured).and(repaired);
@@ -290,6 +292,7 @@ fn reconcile_live(
     handoff: &Handoff,
 ) -> Result<(), Problem> {
     let failed = Error::kernel("inspect container", endpoint.display_name());
+    let _shared = cx.readings.share(&endpoint.attachment.namespace);
     let observed = match sandbox::observe_endpoint(cx, endpoint) {
         // The runtime may delete a namespace without calling the plugin.
         Err(error) if error.is_namespace_gone() => {
@@ -331,6 +334,7 @@ fn lower_overlay_mtu(
 
     let failed = Error::kernel("lower the MTU of container", endpoint.display_name());
     cx.kernel.apply(&namespaces::netns_of(&endpoint.attachment), plan.link.tag, &ops).map_err(failed)?;
+    cx.readings.invalidate(&endpoint.attachment.namespace);
     cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef { mtu: segment.mtu, ..LinkRef::from(&link.info) });
     Ok(())
 }

@@ -105,7 +105,10 @@ fn await_final_name(cx: &Context, endpoint: &Endpoint, timeout: Duration) -> Res
     let deadline = Instant::now() + timeout;
     loop {
         match sandbox::observe_sandbox(cx, endpoint)? {
-            Some(links) if !links.link.up && Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
+            Some(links) if !links.link.up && Instant::now() < deadline => {
+                std::thread::sleep(POLL_INTERVAL);
+                cx.readings.invalidate(&endpoint.attachment.namespace);
+            }
             links => return Ok(links.filter(|links| links.link.name != links::staged_link_name(&endpoint.id))),
         }
     }

@@ -56,7 +56,7 @@ pub(crate) fn observe_sandbox(cx: &Context, endpoint: &Endpoint) -> Result<Optio
 }
 
 fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Option<SandboxLinks>, kernel::Error> {
-    let mut all = cx.kernel.observe(&netns, None)?;
+    let mut all = observe_all(cx, &netns)?;
     all.retain(|link| link.info.kind != ObservedKind::Loopback);
     let Some(link) = take_tagged(&mut all, LinkTag::of(endpoint.id.as_str())) else { return Ok(None) };
 
@@ -89,7 +89,20 @@ fn is_on_docker_overlay(cx: &Context, endpoint: &Endpoint) -> bool {
 
 /// Reads the links in an endpoint's namespace that have its tag, of which there is normally one.
 pub(crate) fn observe_endpoint(cx: &Context, endpoint: &Endpoint) -> Result<Vec<ObservedLink>, kernel::Error> {
-    cx.kernel.observe(&namespaces::netns_of(&endpoint.attachment), Some(&[LinkTag::of(endpoint.id.as_str())]))
+    let netns = namespaces::netns_of(&endpoint.attachment);
+    let tag = LinkTag::of(endpoint.id.as_str());
+    if !cx.readings.is_shared(&endpoint.attachment.namespace) {
+        return cx.kernel.observe(&netns, Some(&[tag]));
+    }
+
+    let mut links = observe_all(cx, &netns)?;
+    links.retain(|link| link.info.has_tag(tag));
+    Ok(links)
+}
+
+/// Reads all links in a sandbox, unless the reconciliation in progress has [already](crate::context::readings).
+pub(crate) fn observe_all(cx: &Context, netns: &Netns) -> Result<Vec<ObservedLink>, kernel::Error> {
+    cx.readings.links(&*cx.kernel, netns)
 }
 
 /// Removes the link with `tag` from `links`. A container can copy the tag, but only to links of its own.

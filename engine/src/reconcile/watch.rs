@@ -155,6 +155,7 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
             repair::reconcile_host(cx, managers);
         }
         KernelEvent::RulesChanged => cx.nftables.repair(&Owner::Host),
+        KernelEvent::SandboxChanged(namespace) => cx.readings.invalidate(namespace),
         KernelEvent::SandboxLinkGone { namespace, .. } => reconcile_sandbox(cx, managers, namespace),
         KernelEvent::NamespaceGone(namespace) => run_sandboxes::namespace_gone(cx, managers, namespace),
         KernelEvent::Overrun => {

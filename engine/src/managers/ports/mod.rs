@@ -18,7 +18,7 @@ pub(crate) use warnings::warnings;
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox::SandboxLinks;
+use crate::endpoints::sandbox::{self, SandboxLinks};
 use crate::interfaces::namespaces;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::nftables::Owner;
@@ -151,7 +151,7 @@ impl PortManager {
         let was_missing = cx.nftables.set_with(&owner, netns, nft::ports::name(tag).as_str(), || {
             if let Some(current) = self.record_exposure(cx, id) {
                 exposure = current;
-                links = cx.kernel.observe(netns, None);
+                links = sandbox::observe_all(cx, netns);
             }
             let surroundings = match &links {
                 Ok(links) => Surroundings::of(tag, links),

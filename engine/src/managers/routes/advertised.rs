@@ -13,6 +13,7 @@ use plan::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedKind, ObservedLink, Op, Route
 use super::apply;
 use crate::Error;
 use crate::context::Context;
+use crate::endpoints::sandbox;
 use crate::interfaces::namespaces;
 use crate::managers::Repair;
 
@@ -38,7 +39,7 @@ pub(super) fn protect_subnets(cx: &Context, endpoint: &Endpoint) -> Result<(), E
     drop(registry);
 
     let failed = Error::kernel("protect the IPv6 routes of container", endpoint.display_name());
-    let links = cx.kernel.observe(&netns, None).map_err(&failed)?;
+    let links = sandbox::observe_all(cx, &netns).map_err(&failed)?;
     apply(cx, endpoint, &copies(&attached, &links)).map_err(&failed)
 }
 

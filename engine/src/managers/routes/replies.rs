@@ -16,6 +16,7 @@ use super::RouteManager;
 use crate::Error;
 use crate::context::Context;
 use crate::docker::host_gateway;
+use crate::endpoints::sandbox;
 use crate::interfaces::namespaces;
 use crate::nftables::Owner;
 
@@ -112,7 +113,7 @@ fn converge(
     caller: &Endpoint,
     hairpins: &mut Hairpins,
 ) -> Result<(), kernel::Error> {
-    let mut links = cx.kernel.observe(netns, None)?;
+    let mut links = sandbox::observe_all(cx, netns)?;
     // The other links are the container's own, such as its tunnels.
     links.retain(|link| link.info.up && link.info.lower_elsewhere);
     links.truncate(replies::LIMIT + attached.iter().filter(|(_, endpoint)| endpoint.exposed.is_some()).count());

@@ -109,6 +109,11 @@ impl Client {
         self.track(self.get(&format!("/containers/json?all={all}")))
     }
 
+    /// Lists the container with this ID, which does not need its lock.
+    pub(super) fn list_one(&self, id: &model::Name) -> io::Result<Vec<ContainerSummary>> {
+        self.track(self.get(&format!("/containers/json?all=true&filters=%7B%22id%22:%5B%22{id}%22%5D%7D")))
+    }
+
     /// Inspects a network. An endpoint is listed as soon as its driver has created it.
     pub(super) fn network(&self, id: &str) -> io::Result<NetworkDetails> {
         self.track(self.get(&format!("/networks/{id}")))

@@ -57,8 +57,8 @@ impl StartingContainers {
 
     /// Inspects the `stopped` containers, and all `running` ones only if none of those is locked.
     ///
-    /// Most calls are for a container that starts, and must not cost more on a host with many containers. A few running
-    /// ones show how fast Docker responds, so that a slow response is not mistaken for a lock.
+    /// Most calls are for a container that starts, and must not cost more on a host with many containers. If several
+    /// are stopped, a few running ones show how fast Docker responds, so that a slow response is not taken for a lock.
     fn find_locked(
         &self,
         client: &Client,
@@ -66,6 +66,12 @@ impl StartingContainers {
         running: &[Container],
         decides_address: bool,
     ) -> io::Result<Vec<Container>> {
+        if let [only] = stopped
+            && is_locked(client, only)?
+        {
+            return Ok(stopped.to_vec());
+        }
+
         let mut pending = Vec::new();
         inspect(client, stopped, &mut pending)?;
 
@@ -117,6 +123,24 @@ impl StartingContainers {
             _ => Vec::new(),
         }
     }
+}
+
+/// Returns whether Docker holds the lock of `container`, without asking about any other.
+///
+/// Even the only stopped container needs this test. `docker network connect` would otherwise give its name and its
+/// address to a running one.
+fn is_locked(client: &Client, container: &Container) -> io::Result<bool> {
+    let Some(id) = &container.id else { return Ok(false) };
+    let inspection = client.start_inspection(id)?;
+    // A listing is about as much work as an inspection, so the wait grows with Docker's load.
+    for _ in 0..ROUNDS {
+        client.list_one(id)?;
+        std::thread::sleep(POLL_INTERVAL);
+        if inspection.is_answered() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Starts inspecting `containers`, and adds them to `pending`.
@@ -176,7 +200,7 @@ fn is_running(container: &ContainerSummary) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Write};
     use std::os::unix::net::{UnixListener, UnixStream};
 
     use serde_json::json;
@@ -192,10 +216,15 @@ mod tests {
         let mut unanswered = Vec::new();
         let mut count = 0;
         loop {
-            let (stream, _) = listener.accept().unwrap();
-            let mut request = String::new();
-            if BufReader::new(&stream).read_line(&mut request).unwrap() == 0 {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let request: String = lines.take_while(|line| !line.is_empty()).collect();
+            if request.is_empty() {
                 return count;
+            }
+            if request.contains("/containers/json") {
+                stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]").unwrap();
+                continue;
             }
             count += 1;
             if request.contains(&format!("/{locked}/")) {
@@ -204,25 +233,35 @@ mod tests {
         }
     }
 
-    #[test]
-    fn all_running_containers_are_inspected_only_if_no_stopped_one_is_locked() {
+    /// Looks for `locked` among `stopped` and 50 running containers. Returns the number of inspections.
+    fn find(stopped: &[&str], locked: &'static str) -> usize {
         let container =
             |name: &str| Container { id: Container::field(name), name: Container::field(name), ..Container::default() };
-        let stopped = [container("old"), container("new")];
+        let stopped: Vec<Container> = stopped.iter().copied().map(container).collect();
         let running: Vec<Container> = (0..50).map(|number| container(&format!("c{number}"))).collect();
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("docker.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let server = std::thread::spawn(move || serve(&listener, locked));
 
+        let client = Client::new(socket.clone());
+        let found = StartingContainers::default().find_locked(&client, &stopped, &running, true).unwrap();
+        drop(UnixStream::connect(&socket).unwrap());
+        assert!(names(&found).contains(&locked.to_owned()), "{locked}: {found:?}");
+        server.join().unwrap()
+    }
+
+    #[test]
+    fn all_running_containers_are_inspected_only_if_no_stopped_one_is_locked() {
         for (locked, inspects_all) in [("new", false), ("c0", true), ("c49", true)] {
-            let directory = tempfile::tempdir().unwrap();
-            let socket = directory.path().join("docker.sock");
-            let listener = UnixListener::bind(&socket).unwrap();
-            let server = std::thread::spawn(move || serve(&listener, locked));
-
-            let client = Client::new(socket.clone());
-            let found = StartingContainers::default().find_locked(&client, &stopped, &running, true).unwrap();
-            drop(UnixStream::connect(&socket).unwrap());
-            assert!(names(&found).contains(&locked.to_owned()), "{locked}: {found:?}");
-            assert_eq!(server.join().unwrap() == stopped.len() + running.len(), inspects_all, "{locked}");
+            assert_eq!(find(&["old", "new"], locked) == 52, inspects_all, "{locked}");
         }
+    }
+
+    #[test]
+    fn start_of_the_only_stopped_container_inspects_no_other() {
+        assert_eq!(find(&["new"], "new"), 1);
+        assert!(find(&["old"], "c49") > 50);
     }
 
     #[test]
