@@ -13,7 +13,7 @@ use crate::Error;
 /// A name that only the router's DNS server knows.
 pub(super) const PUBLIC_NAME: &str = "www.example.com";
 
-/// Turns off br_netfilter in a namespace. Most hosts do not load it, so no bridge should pay for a kernel that has it.
+/// Turns off br_netfilter in a namespace. It is on in each new one if the kernel has it, and Docker loads it for Swarm.
 pub(super) const NO_BRIDGE_FILTER: &str =
     "for file in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -e $file ] || echo 0 >$file; done";
 
@@ -37,6 +37,7 @@ impl Lab {
 
     fn with_router(start: fn(&Host, &str) -> Result<DhcpServer, testkit::Error>) -> Result<Self, Error> {
         let router = Host::new("router")?;
+        // Its bridge stands for a switch.
         shell(&router, NO_BRIDGE_FILTER)?;
         shell(&router, "ip link add eth0 up address 02:00:00:00:00:01 type bridge")?;
         router.add_address("eth0", "192.168.56.1/24")?;
@@ -56,7 +57,6 @@ impl Lab {
 
         host.add_address("eth0", &format!("{}/24", address(last)))?;
         host.add_route("0.0.0.0/0", "192.168.56.1")?;
-        shell(&host, NO_BRIDGE_FILTER)?;
         self.set_resolver(&host, Path::new("/"))?;
         Ok(host)
     }

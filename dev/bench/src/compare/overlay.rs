@@ -44,14 +44,7 @@ impl<'h> Overlay<'h> {
         worker.ok(&format!("swarm join --token {token} {}", manager.ok("info -f {{.Swarm.NodeAddr}}")?))?;
         manager.ok("network create -d overlay --attachable net")?;
 
-        let overlay = Self::with_containers([manager, worker])?;
-        for host in hosts {
-            let namespaces = "$(findmnt -rn -t nsfs -o TARGET | grep /netns/1-)";
-            let script =
-                format!("all={namespaces}; for n in $all; do nsenter --net=$n sh -ec '{NO_BRIDGE_FILTER}'; done");
-            lab::shell(host, &script)?;
-        }
-        Ok(overlay)
+        Self::with_containers([manager, worker])
     }
 
     fn with_containers(dockers: [Docker<'h>; 2]) -> Result<Self, Error> {
@@ -104,6 +97,15 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
     progress.step("Lookups and new containers");
     let names = measure_names(rounds, &overlays)?;
 
+    progress.step("Overlay traffic without br_netfilter");
+    let unfiltered_hosts = [lab.host(41)?, lab.host(42)?];
+    let unfiltered = Overlay::swarm(&unfiltered_hosts)?;
+    for host in &unfiltered_hosts {
+        turn_off_bridge_filter(host)?;
+    }
+    let times = sample::short(rounds, &[overlays[0].route(), unfiltered.route()], Route::transfer)?;
+    rows.push(Row::rate("Overlay TCP", "Swarm without br_netfilter", times));
+
     // A policy adds rules to the hosts and changes how names resolve, so it comes last.
     progress.step("Overlay traffic with a policy");
     isolate(lab, &first, &overlays[0])?;
@@ -112,6 +114,13 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
 
     rows.extend(names);
     Ok(rows)
+}
+
+/// Turns off br_netfilter on a Swarm host and in the namespaces of its overlays, where Docker leaves it on.
+fn turn_off_bridge_filter(host: &Host) -> Result<(), Error> {
+    let namespaces = "$(findmnt -rn -t nsfs -o TARGET | grep /netns/1-)";
+    lab::shell(host, NO_BRIDGE_FILTER)?;
+    lab::shell(host, &format!("all={namespaces}; for n in $all; do nsenter --net=$n sh -ec '{NO_BRIDGE_FILTER}'; done"))
 }
 
 fn measure_traffic(rounds: u16, routes: &[Route<'_>; 3]) -> Result<Vec<Row>, Error> {
@@ -155,6 +164,8 @@ fn build_by_hand(host: &Host, address: &str, remote: IpAddr) -> Result<Sandbox, 
          nft 'add table nat; add chain nat egress {{ type nat hook postrouting priority 100; }}'
          nft add rule nat egress ip saddr 10.0.0.0/24 masquerade"
     );
+    // This host has no Docker that would load br_netfilter.
+    lab::shell(host, NO_BRIDGE_FILTER)?;
     lab::shell(host, &script)?;
     Ok(container)
 }
