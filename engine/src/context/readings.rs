@@ -49,7 +49,7 @@ impl Readings {
     }
 
     /// Returns whether this thread shares its reading of `namespace`.
-    pub(crate) fn is_shared(&self, namespace: &NamespaceId) -> bool {
+    pub(crate) fn is_sharing(&self, namespace: &NamespaceId) -> bool {
         self.0.lock().get(&thread::current().id()).is_some_and(|reading| reading.namespace == *namespace)
     }
 

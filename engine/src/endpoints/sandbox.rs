@@ -91,7 +91,7 @@ fn is_on_docker_overlay(cx: &Context, endpoint: &Endpoint) -> bool {
 pub(crate) fn observe_endpoint(cx: &Context, endpoint: &Endpoint) -> Result<Vec<ObservedLink>, kernel::Error> {
     let netns = namespaces::netns_of(&endpoint.attachment);
     let tag = LinkTag::of(endpoint.id.as_str());
-    if !cx.readings.is_shared(&endpoint.attachment.namespace) {
+    if !cx.readings.is_sharing(&endpoint.attachment.namespace) {
         return cx.kernel.observe(&netns, Some(&[tag]));
     }
 

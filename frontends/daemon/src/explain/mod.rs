@@ -4,6 +4,7 @@ pub(crate) mod host;
 mod namespaces;
 mod runtimes;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,7 +15,7 @@ use explain::query::{Action, Answer, Query};
 use explain::{Error, Inventory, Observer, Report, Request};
 use expose::view::{ExposeReport, ExposeRequest};
 use model::update::NetworkUpdate;
-use model::view::{Finding, HostState, HostView, StoreState};
+use model::view::{Finding, HostState, HostView, NetworkView, StoreState};
 use model::{ErrorCode, HostId, Installation, Timestamp};
 use tokio::sync::Semaphore;
 
@@ -63,12 +64,31 @@ pub(crate) fn inventory(app: &App, hosts: &[HostView]) -> Result<Inventory, ApiE
 
 /// Explains a path. Sends no more queries after `time_limit`.
 pub(crate) fn run(app: &App, request: &Request, time_limit: Duration) -> Result<Report, ApiError> {
+    let deadline = Instant::now() + time_limit;
     let hosts = app.engine.cached_hosts();
-    let inventory = inventory(app, &hosts)?;
-    namespaces::remember(&app.engine, &inventory.networks, Some(&inventory.this));
+    let before = inventory(app, &hosts)?;
+    let cluster = Cluster { app, hosts, deadline };
+    let report = investigate(request, &before, &cluster)?;
 
-    let cluster = Cluster { app, hosts, deadline: Instant::now() + time_limit };
-    match explain::explain(request, &inventory, &cluster) {
+    // The probes take seconds. A container that has moved to a new lease meanwhile would seem to have lost its address.
+    if has_renumbered(&before.networks, &app.engine.networks()) {
+        return investigate(request, &inventory(app, &cluster.hosts)?, &cluster);
+    }
+    Ok(report)
+}
+
+/// Returns whether an endpoint that is in both lists has other addresses in the second.
+fn has_renumbered(before: &[NetworkView], after: &[NetworkView]) -> bool {
+    let endpoints = before.iter().flat_map(|network| &network.endpoints);
+    let earlier: BTreeMap<_, _> = endpoints.map(|endpoint| (&endpoint.id, &endpoint.addresses)).collect();
+    let mut current = after.iter().flat_map(|network| &network.endpoints);
+    current.any(|endpoint| earlier.get(&endpoint.id).is_some_and(|addresses| **addresses != endpoint.addresses))
+}
+
+fn investigate(request: &Request, inventory: &Inventory, cluster: &Cluster<'_>) -> Result<Report, ApiError> {
+    let app = cluster.app;
+    namespaces::remember(&app.engine, &inventory.networks, Some(&inventory.this));
+    match explain::explain(request, inventory, cluster) {
         Ok(report) => Ok(report),
         Err(Error::Invalid(message)) => Err(ApiError::invalid(message)),
         Err(Error::RuntimeSilent(message)) => {
