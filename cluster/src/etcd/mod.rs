@@ -19,8 +19,8 @@ use std::process::Command;
 use std::{fmt, fs, io};
 
 use disk::SlowSyncs;
+use kernel::service::{Account, Runner, Service};
 use model::{ErrorCode, Installation};
-use process::{Account, Runner};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use settings::Settings;
@@ -83,19 +83,15 @@ impl fmt::Display for Version {
 /// This host's etcd: its files and its process.
 pub(crate) struct Etcd {
     directory: PathBuf,
-    account: Account,
-    runner: Runner,
+    service: Service,
     slow_syncs: SlowSyncs,
 }
 
 impl Etcd {
     pub(crate) fn new(state_dir: &Path, run_dir: &Path) -> Self {
-        Self {
-            directory: state_dir.join("store"),
-            account: Account::find(),
-            runner: Runner::detect(run_dir),
-            slow_syncs: SlowSyncs::default(),
-        }
+        let directory = state_dir.join("store");
+        let service = Service::new(process::IDENTITY, directory.clone(), run_dir);
+        Self { directory, service, slow_syncs: SlowSyncs::default() }
     }
 
     /// Writes etcd's configuration. A running etcd rereads its certificates and revocation lists for each connection.
@@ -110,13 +106,13 @@ impl Etcd {
         }
 
         // The account also changes if the package is installed after the cluster was created.
-        if !fs::metadata(&data).is_ok_and(|metadata| metadata.uid() == self.account.uid) {
+        if !fs::metadata(&data).is_ok_and(|metadata| metadata.uid() == self.service.account.uid) {
             self.stop()?;
-            tree::chown_tree(&data, self.account).map_err(Error::io("change the owner of", &data))?;
+            tree::chown_tree(&data, self.service.account).map_err(Error::io("change the owner of", &data))?;
         }
 
         for (name, contents) in &settings.tls_files {
-            system::write_file(&tls.join(name), contents, Some(self.account.gid))?;
+            system::write_file(&tls.join(name), contents, Some(self.service.account.gid))?;
         }
         system::write_file(&self.directory.join(process::ENVIRONMENT_FILE), settings.environment.as_bytes(), None)
     }
@@ -148,7 +144,7 @@ impl Etcd {
 
     /// Returns the IDs of the users that connect to etcd: root, the daemon's and etcd's own.
     pub(crate) fn users(&self) -> BTreeSet<u32> {
-        [0, Account::current().uid, self.account.uid].into()
+        [0, Account::current().uid, self.service.account.uid].into()
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -171,7 +167,7 @@ impl Etcd {
 
     /// Returns the command that starts a stopped etcd, or `None` if the daemon starts it.
     pub(crate) fn start_command(&self) -> Option<&'static str> {
-        match self.runner {
+        match self.service.runner {
             Runner::Systemd => Some("systemctl start trunkline-store"),
             Runner::Detached => None,
         }
@@ -179,10 +175,7 @@ impl Etcd {
 
     /// Returns the path of etcd's log, or the command that shows it.
     pub(crate) fn log_location(&self) -> String {
-        match self.runner {
-            Runner::Systemd => "`journalctl -u trunkline-store`".to_owned(),
-            Runner::Detached => self.directory.join(process::LOG_FILE).display().to_string(),
-        }
+        self.service.log_location()
     }
 }
 

@@ -9,11 +9,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::{fs, io};
 
+use kernel::service::Account;
 use rustix::fs::{AtFlags, CWD, Dir, Gid, Mode, OFlags, Uid, chownat, openat};
 use rustix::io::Errno;
 
 use crate::error::{Error, Result};
-use crate::etcd::process::Account;
 use crate::system;
 
 /// The deepest level that is entered, which bounds the recursion. etcd's own tree has four.

@@ -25,6 +25,7 @@ mod ports;
 mod program;
 mod release;
 mod rtnl;
+pub mod service;
 mod stream;
 pub mod sys;
 mod sysctl;
