@@ -2,6 +2,7 @@
 //! the defaults.
 
 mod address;
+mod keyring;
 mod layer;
 mod store;
 #[cfg(test)]
@@ -16,6 +17,7 @@ pub use address::{
     Advertise, Bind, advertise as parse_advertise, bind as parse_bind, is_valid_host, listener as parse_listener,
 };
 use ipnet::IpNet;
+pub use keyring::Keyring;
 use layer::Layer;
 pub use layer::{Flags, StoreFlags};
 pub use store::StoreConfig;
@@ -56,8 +58,8 @@ pub struct Config {
     pub bind: Option<Setting<Bind>>,
     /// Gossip members to join. If empty, the daemon joins the hosts registered in the store.
     pub join: Vec<String>,
-    /// Path of the file that contains the gossip encryption keys.
-    pub keyring: Option<PathBuf>,
+    /// The keys that encrypt gossip.
+    pub keyring: Option<Keyring>,
     /// Additional subnets in which networks created by other hosts may assign this host a host access address.
     pub host_access: Vec<IpNet>,
     /// Whether this host joins other hosts' overlays that have host access and private subnets. If `None`, it does
@@ -212,7 +214,7 @@ impl Config {
             advertise: layers.parse("advertise", |l| &l.advertise, address::advertise)?,
             bind: layers.parse("bind", |l| &l.bind, address::bind)?,
             join: parse_join(layers)?,
-            keyring: layers.file("keyring", |l| &l.keyring)?.map(|file| file.value),
+            keyring: read_keyring(layers)?,
             host_access: parse_host_access(layers)?,
             egress_pool: layers.parse_value("egress_pool", |l| &l.egress_pool, egress_pool)?,
             route_table: layers
@@ -350,6 +352,12 @@ fn parse_join(layers: &Layers) -> Result<Vec<String>, Error> {
         return Err(setting("join", &given.place, reason));
     }
     Ok(given.value)
+}
+
+fn read_keyring(layers: &Layers) -> Result<Option<Keyring>, Error> {
+    let Some(file) = layers.file("keyring", |l| &l.keyring)? else { return Ok(None) };
+    let keyring = Keyring::read(&file.value).map_err(|reason| setting("keyring", &file.place, reason))?;
+    Ok(Some(keyring))
 }
 
 /// Verifies that a setting refers to a readable regular file.

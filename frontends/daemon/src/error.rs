@@ -75,9 +75,6 @@ pub enum Error {
     /// The store could not be opened, for example because another daemon has locked it.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// Gossip could not be started, for example because its address is in use.
-    #[error(transparent)]
-    Gossip(#[from] serf_net::Error),
     /// The files of the managed cluster are unusable.
     #[error(transparent)]
     Cluster(#[from] ::cluster::Error),

@@ -231,48 +231,8 @@ impl Metrics {
 }
 
 fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
-    let stats = membership.stats();
-    let serf = stats.serf;
-    let members = [("alive", serf.alive), ("failed", serf.failed), ("left", serf.left)];
-    let members = members.map(|(state, count)| (scrape::labels([("state", state)]), count));
-    scrape.gauges("trunkline_gossip_members", "Number of gossip members, by state.", members);
-
-    for (name, help, incoming, outgoing) in [
-        (
-            "trunkline_gossip_datagrams_total",
-            "Gossip UDP datagrams, by direction.",
-            serf.datagrams_in,
-            serf.datagrams_out,
-        ),
-        ("trunkline_gossip_bytes_total", "Gossip UDP bytes, by direction.", serf.bytes_in, serf.bytes_out),
-        (
-            "trunkline_gossip_stream_bytes_total",
-            "Gossip TCP bytes, by direction.",
-            serf.stream_bytes_in,
-            serf.stream_bytes_out,
-        ),
-    ] {
-        let samples = [("in", incoming), ("out", outgoing)];
-        scrape.counters(
-            name,
-            help,
-            samples.map(|(direction, count)| (scrape::labels([("direction", direction)]), count)),
-        );
-    }
-
-    for (name, help, count) in [
-        ("trunkline_gossip_exchanges_total", "Full state syncs with other gossip members.", serf.exchanges),
-        ("trunkline_gossip_stream_failures_total", "Failed gossip TCP connections.", serf.stream_failures),
-        ("trunkline_gossip_send_failures_total", "Gossip datagrams that could not be sent.", stats.send_failures),
-        ("trunkline_gossip_rejected_total", "Gossip datagrams and messages rejected as invalid.", serf.rejected),
-        ("trunkline_gossip_suspicions_total", "Times this host marked a gossip member as suspect.", serf.suspicions),
-        ("trunkline_gossip_refutations_total", "Times this host refuted a report that it was down.", serf.refutations),
-        ("trunkline_gossip_conflicts_total", "Gossip member name conflicts.", serf.conflicts),
-        ("trunkline_gossip_events_total", "Gossip user events received.", serf.events),
-    ] {
-        scrape.counter(name, help, count);
-    }
-
-    scrape.gauge("trunkline_gossip_health", "Local gossip health score, from 0 (healthy) to 7 (worst).", serf.health);
-    scrape.gauge("trunkline_gossip_queued", "Number of queued gossip broadcasts.", serf.queued);
+    let members = membership.members();
+    let count = |state| members.iter().filter(|member| member.status == state).count();
+    let counts = ["alive", "failed", "left"].map(|state| (scrape::labels([("state", state)]), count(state)));
+    scrape.gauges("trunkline_gossip_members", "Number of gossip members, by state.", counts);
 }

@@ -140,7 +140,10 @@ pub(crate) fn server_error(operation: &'static str) -> impl FnOnce(std::io::Erro
 /// Returns the gossip address to advertise if the store is shared. Fails if it cannot be bound.
 fn gossip_address(config: &Config, address: Option<&Address>) -> Result<Option<SocketAddr>, Error> {
     match address {
-        Some(address) if config.is_shared() => gossip::check_bind_address(config, address).map(Some),
+        Some(address) if config.is_shared() => {
+            gossip::check_bind_setting(config, address)?;
+            Ok(Some(gossip::advertised(config, address)))
+        }
         _ => Ok(None),
     }
 }
@@ -162,7 +165,7 @@ fn serve_all_modes(
             None => (config.clone(), resources.shared.clone()),
         };
         if !has_gossip {
-            gossip::forget_members(&config);
+            gossip::stop_leftover_agent(&config);
         }
 
         let address = vtep::at_startup(&config, &*resources.kernel)?;
@@ -378,7 +381,7 @@ fn serve(
         && let Some(own) = address
     {
         if has_gossip {
-            gossip = Some(stop_on_error(&engine, gossip::start(config, &own, &engine))?);
+            gossip = Some(stop_on_error(&engine, gossip::start(config, &engine))?);
         }
         let started = address_watch::start(config.clone(), own, Arc::clone(&engine), kernel, has_gossip);
         address_watch = Some(stop_on_error(&engine, started)?);
@@ -499,7 +502,6 @@ async fn serve_until(
         socket = %config.socket.display(),
         store = %config.store.address,
         host = config.host_name,
-        gossip = app.membership.as_ref().and_then(|m| m.advertise()).map(|address| address.to_string()),
         "ready"
     );
     notify(NotifyState::Ready);

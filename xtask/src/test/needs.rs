@@ -28,6 +28,8 @@ pub(crate) enum Need {
     Caddy,
     /// The module with which glibc asks systemd-resolved.
     NssResolve,
+    /// The package with the Serf agent, for a machine to install.
+    SerfPackage,
     Dhcpcd,
     NetworkManager,
     Iperf,
@@ -88,6 +90,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Bgp, &["vm::route_export::"]),
     (Need::Caddy, &["docs::clusters::proxy_", "docs::expose::recipes_", "docs::real_programs::"]),
     (Need::NssResolve, &["docs::"]),
+    (Need::SerfPackage, &["package::gossip_"]),
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
@@ -140,6 +143,7 @@ impl Need {
             Self::Bgp => rootfs::install_bgp(),
             Self::Caddy => rootfs::download("caddy"),
             Self::NssResolve => rootfs::download("libnss-resolve"),
+            Self::SerfPackage => rootfs::download("serf"),
             Self::Dhcpcd => rootfs::download("dhcpcd-base"),
             Self::NetworkManager => rootfs::download("network-manager"),
             Self::Iperf => services::unpack(&[services::IPERF]),

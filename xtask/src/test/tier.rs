@@ -25,10 +25,8 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "datapath::bridge_forwards_",
     "demo::overlay_demo_",
     "hosts::migration_",
-    "hosts::serf_agent_",
+    "gossip::agent::",
     "overlay_document::",
-    "serf_agent::leaves_and_failures_",
-    "serf_agent::user_events_",
     // Runtimes.
     "cni::conformance::trunkline::",
     "cni::runtimes::containerd_",
@@ -58,7 +56,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
 
 /// The unprivileged tests that take tens of seconds each, because they are exhaustive or randomized.
 const SLOW_UNIT_TESTS: &str = "(binary(operations) & test(/^(faults|density|invalid_records|cluster_random)::/)) \
-    | test(::interrupted_update_) | test(_if_the_power_fails_after_) | binary(convergence) | binary(properties)";
+    | test(::interrupted_update_) | test(_if_the_power_fails_after_) | binary(properties)";
 
 /// Which of the standard tests to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

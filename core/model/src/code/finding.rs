@@ -323,8 +323,9 @@ finding_codes! {
             "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.",
             caused_by: [ISOLATION, &[Self::StoreMemberDown]];
         GossipUnavailable = "gossip_unavailable",
-            "This host cannot take part in gossip, usually because another process has the port.",
-            "Stop that process, or choose another port with the `bind` setting. The daemon keeps trying.";
+            "This host sends and receives no gossip events, because Serf is missing or cannot run. Networks still work.",
+            "Install Serf, free its port, or choose another port with the `bind` setting. The daemon keeps trying.",
+            severity: Warning;
         HostRemoved = "host_removed",
             "This host was removed from the cluster, which may have given its containers' IP addresses to others.",
             "Remove the containers that were moved, run `trunkline cluster leave`, and join with a new token.";

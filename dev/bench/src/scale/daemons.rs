@@ -14,6 +14,9 @@ use super::lab::{Lab, concurrently, cpu_ms, etcd_cpu_ms, wait_until};
 use super::results::Results;
 use crate::{Error, daemon};
 
+/// A metric that only the hosts of an external store have.
+const GOSSIP_MEMBERS: &str = "trunkline_gossip_members{state=\"alive\"}";
+
 const NETWORK: &str = "scale";
 /// The number of hosts that run etcd in a managed cluster.
 const MEMBERS: usize = 3;
@@ -103,10 +106,8 @@ impl Cluster<'_> {
 
     /// Measures an idle period, in which the metrics of every host are scraped twice.
     fn measure_idle(&self, idle: Duration, add: &mut impl FnMut(&str, f64)) -> Result<(), Error> {
-        const GOSSIP: &[&str] = &["trunkline_gossip_bytes_total", "trunkline_gossip_stream_bytes_total"];
         let started = Instant::now();
         let bytes = self.lab.store_bytes()?;
-        let gossip = if self.has_gossip() { Some(self.average(GOSSIP)?) } else { None };
         let cpu = self.average_cpu_ms();
         let etcd_cpu = self.etcd_cpu_ms();
         let members_cpu = total_cpu_ms(self.members());
@@ -116,10 +117,6 @@ impl Cluster<'_> {
         add("cpu_ms_per_s", (self.average_cpu_ms() - cpu) / seconds);
         add("etcd_cpu_ms_per_s", (self.etcd_cpu_ms() - etcd_cpu) / seconds);
         self.add_member_costs((total_cpu_ms(self.members()) - members_cpu) / seconds, add)?;
-        let seconds = started.elapsed().as_secs_f64();
-        if let Some(before) = gossip {
-            add("gossip_bytes_per_s", (self.average(GOSSIP)? - before) / seconds);
-        }
         let read = self.lab.store_bytes()?.into_iter().zip(bytes).map(|(after, before)| after - before);
         add(
             "store_read_bytes_per_s",
@@ -158,19 +155,18 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Waits until every host sees all others and has no gossip queued.
+    /// Waits until every host sees all others.
     fn wait_until_converged(&self) -> Result<(), Error> {
         let hosts = self.daemons.len() as f64;
         self.await_all("trunkline_hosts{state=\"alive\"}", hosts)?;
         if !self.has_gossip() {
             return Ok(());
         }
-        self.await_all("trunkline_gossip_members{state=\"alive\"}", hosts)?;
-        self.await_all("trunkline_gossip_queued", 0.0)
+        self.await_all(GOSSIP_MEMBERS, hosts)
     }
 
     fn has_gossip(&self) -> bool {
-        self.daemons.first().is_some_and(|daemon| scrape(daemon, &["trunkline_gossip_queued"]).is_ok())
+        self.daemons.first().is_some_and(|daemon| scrape(daemon, &[GOSSIP_MEMBERS]).is_ok())
     }
 
     fn await_all(&self, metric: &str, value: f64) -> Result<(), Error> {

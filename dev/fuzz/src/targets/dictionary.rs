@@ -451,14 +451,6 @@ pub(super) const QUERY: &[&[u8]] = &[
     b"\x1b",
 ];
 
-/// Base64 keys of valid and invalid lengths.
-pub(super) const KEYS: &[&[u8]] = &[
-    b"[\"AAECAwQFBgcICQoLDA0ODw==\"]",
-    b"\"AAECAwQFBgcICQoLDA0ODxAREhMUFRYX\", ",
-    b"\"AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\", ",
-    b"\"AAAA\", ",
-];
-
 /// Fragments of `nft -j list ruleset` output.
 pub(super) const RULESET: &[&[u8]] = &[
     b"{\"nftables\": [",
@@ -560,67 +552,6 @@ pub(super) const IMPORT: &[&[u8]] = &[
     b"\\u0000",
     b"\r",
     b" ",
-];
-
-/// MessagePack-encoded field names and values from memberlist and Serf.
-pub(super) const GOSSIP: &[&[u8]] = &[
-    b"\xa5SeqNo",
-    b"\xa4Node",
-    b"\xaaSourceAddr",
-    b"\xaaSourcePort",
-    b"\xaaSourceNode",
-    b"\xa6Target",
-    b"\xa4Port",
-    b"\xa4Nack",
-    b"\xa7Payload",
-    b"\xabIncarnation",
-    b"\xa4From",
-    b"\xa4Addr",
-    b"\xa4Meta",
-    b"\xa3Vsn",
-    b"\xa5Error",
-    b"\xa4Algo",
-    b"\xa3Buf",
-    b"\xa5Nodes",
-    b"\xacUserStateLen",
-    b"\xa4Join",
-    b"\xa4Name",
-    b"\xa5State",
-    b"\xaaUserMsgLen",
-    b"\xa5LTime",
-    b"\xa5Prune",
-    b"\xacStatusLTimes",
-    b"\xabLeftMembers",
-    b"\xaaEventLTime",
-    b"\xa6Events",
-    b"\xa2CC",
-    b"\xa2ID",
-    b"\xa5Flags",
-    b"\xa7Timeout",
-    b"\xa2IP",
-    b"\xa3Key",
-    b"\xa3Tag",
-    b"\xa7Version",
-    b"\xa5Clock",
-    b"\xaaEventClock",
-    b"\xa7Members",
-    b"\xa5host1",
-    b"\xa5host2",
-    b"\xbdjl 192.168.56.11 net endpoint",
-    b"\xa4role",
-    b"\xa4\xc0\xa8\x38\x0c",
-    b"\xa6\x01\x05\x02\x02\x05\x04",
-    b"\xcd\x1f\x0a",
-    b"\xff\x80",
-    b"\xc0",
-    b"\xcf\xff\xff\xff\xff\xff\xff\xff\xff",
-    b"\xdb\xff\xff\xff\xff",
-    b"\xdf\xff\xff\xff\xff",
-    b"\x07\x02\x00\x02",
-    b"\x08\x03",
-    b"\x09\x82",
-    b"\x0c",
-    b"\xf4\x04blue",
 ];
 
 /// Field names and values from Docker plugin requests.

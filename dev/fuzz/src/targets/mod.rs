@@ -19,7 +19,6 @@ mod packet;
 mod policy;
 mod records;
 mod rootless;
-mod serf;
 mod store;
 
 use std::fmt::{Debug, Display};
@@ -69,13 +68,6 @@ pub const ALL: &[Target] = &[
     target("mdns-responder", mdns::responder, mdns::DICTIONARY),
     target("policy-file", policy::file, policy::DICTIONARY),
     target("ipam-space", ipam::space, &[]),
-    target("serf-datagram", serf::datagram, dictionary::GOSSIP),
-    target("serf-encrypted", serf::encrypted, dictionary::GOSSIP),
-    target("serf-forged", serf::forged, dictionary::GOSSIP),
-    target("serf-stream", serf::stream, dictionary::GOSSIP),
-    target("serf-snapshot", serf::snapshot, dictionary::GOSSIP),
-    target("serf-tags", serf::tags, dictionary::GOSSIP),
-    target("serf-keyring", serf::keyring, dictionary::KEYS),
     target("kernel-datagram", kernel::datagram, dictionary::NETLINK),
     target("kernel-message", kernel::message, dictionary::NETLINK),
     target("kernel-neighbor", kernel::neighbor, dictionary::NETLINK),

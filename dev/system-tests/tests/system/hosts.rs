@@ -1,9 +1,7 @@
 //! Multi-host operations: settings, listings, underlay checks, metrics and store migration.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Stdio};
 
 use testkit::{ConsulOptions, ConsulServer, Host, Ping, StoreServer, TestDaemon, until};
 
@@ -145,7 +143,8 @@ fn overlay_recovers_after_host_address_change() {
     until!(cluster.cli(0, "exec c0 ping -c 1 -W 1 10.9.0.11").success());
     until!(cluster.cli(1, "exec c1 ping -c 1 -W 1 10.9.0.10").success());
     assert!(cluster.ok(0, "host ls").contains("192.168.56.22"));
-    until!(gossips_with(&cluster.daemons[0], "192.168.56.22"));
+    // Serf lets the other hosts accept the new address only a minute later, once they have forgotten the old one.
+    until!(gossips_with(&cluster.daemons[1], "192.168.56.22") && gossips_with(&cluster.daemons[1], "192.168.56.11"));
 }
 
 #[test]
@@ -181,7 +180,7 @@ fn metrics_are_served_on_unix_socket_and_tcp() {
     ] {
         assert!(text.lines().any(|found| found == line), "{line} in:\n{text}");
     }
-    for name in ["trunkline_gossip_datagrams_total", "process_resident_memory_bytes", "process_cpu_seconds_total"] {
+    for name in ["trunkline_gossip_members", "process_resident_memory_bytes", "process_cpu_seconds_total"] {
         assert!(text.contains(&format!("# TYPE {name} ")), "{name} in:\n{text}");
         assert!(text.lines().any(|line| line.starts_with(name)), "{name} in:\n{text}");
     }
@@ -280,60 +279,6 @@ fn migrate_to(underlay: &Underlay, store: &str) {
     ok(&daemon, &format!("store import --store redb:{}/new.redb {file}", directory.path().display()));
 }
 
-/// A `serf agent` process that is killed on drop.
-struct Agent(Child);
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-#[test]
-fn serf_agent_joins_with_shared_keyring() {
-    let underlay = Underlay::new(2);
-    let etcd = underlay.etcd(1);
-    let directory = tempfile::tempdir().unwrap();
-    let keys = directory.path().join("keyring").display().to_string();
-    fs::write(&keys, "[\"T9jncgl9mbLus+baTTa7q7nPSUrXwbDi2dhbtqir37s=\"]").unwrap();
-    let store = etcd.url();
-    let start = |n: usize| {
-        let name = format!("h{n}");
-        let arguments = ["--store", &store, "--host-name", &name, "--keyring", &keys];
-        TestDaemon::start_with(&underlay.hosts[n], &arguments).unwrap()
-    };
-    let daemons = [start(0), start(1)];
-    let ok = |n: usize, line: &str| daemons[n].ok(line.split_whitespace()).unwrap();
-
-    // Run an agent on the first daemon's host, with a handler that logs events.
-    let event_log = directory.path().join("events");
-    let handler = directory.path().join("handler.sh");
-    let script = format!("#!/bin/sh\necho \"$SERF_EVENT $SERF_USER_EVENT $(cat)\" >> {}\n", event_log.display());
-    fs::write(&handler, script).unwrap();
-    fs::set_permissions(&handler, fs::Permissions::from_mode(0o755)).unwrap();
-    let handler = format!("-event-handler={}", handler.display());
-    let args = ["agent", "-node=agent", "-bind=192.168.56.11:7956", "-join=192.168.56.11:7946", &handler];
-    let mut agent = underlay.hosts[0].command("serf", args);
-    agent.arg(format!("-keyring-file={keys}")).stdout(Stdio::null()).stderr(Stdio::null());
-    let _agent = Agent(underlay.hosts[0].spawn(agent).unwrap());
-    until!({
-        let members = underlay.hosts[0].output("serf", ["members"]).unwrap();
-        members.stdout.lines().filter(|line| line.contains("alive")).count() == 3
-    });
-    until!(ok(1, "status").contains("agent  192.168.56.11:7956 alive"));
-
-    let network = ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
-    until!(daemons[1].cli(["network", "inspect", "net"]).unwrap().success());
-    ok(1, "run -d --net net --ip 10.9.0.9 --name c sleep 3600");
-    let expected = format!("user jl 192.168.56.12 {network} ");
-    let written = || fs::read_to_string(&event_log).unwrap_or_default();
-    until!(written().contains(&expected) && written().contains("join 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
-    ok(1, "rm -f c");
-    until!(written().contains("leave 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
-    assert!(written().contains("member-join "), "{}", written());
-}
-
 #[test]
 fn daemon_starts_during_store_outage() {
     let underlay = Underlay::new(1);
@@ -366,8 +311,9 @@ fn daemon_rejects_invalid_settings() {
         ("--store etcd://192.168.56.5 --advertise 192.168.56.99", vec!["not assigned to this host"]),
         ("--store etcd://10.77.0.1", vec!["setting advertise", "set --advertise"]),
         ("--store etcd://192.168.56.5 --bind 192.168.56.11:70000", vec!["setting bind", "IP:PORT"]),
-        ("--store etcd://192.168.56.5 --bind 192.168.56.99", vec!["192.168.56.99:7946", "--bind"]),
+        ("--store etcd://192.168.56.5 --bind 192.168.56.99", vec!["setting bind", "192.168.56.99 is not assigned"]),
         ("--store etcd://192.168.56.5 --keyring /no/keys", vec!["setting keyring", "/no/keys"]),
+        ("--store etcd://192.168.56.5 --keyring /etc/passwd", vec!["setting keyring", "JSON array"]),
         ("--metrics 10.0.0.1:9100", vec!["setting metrics", "10.0.0.1:9100"]),
         ("--host-name a/b", vec!["setting host_name"]),
     ] {
@@ -402,12 +348,14 @@ fn user_who_takes_its_ports_does_not_keep_the_daemon_down() {
     cluster.daemons[0].launch().unwrap();
     until!(cluster.cli(0, "network create -d overlay --internal net").success());
     cluster.ok(0, "run --rm --net net true");
-    let found = cluster.cli(0, "check --format json").stdout;
-    assert!(found.contains("gossip_unavailable"), "{found}");
+    let found = cluster.ok(0, "check");
+    assert!(found.contains("failed to listen for gossip"), "{found}");
     assert!(found.contains("192.168.56.11:7946 (UDP)"), "{found}");
 
     drop((gossip, metrics));
+    until!(gossips_with(&cluster.daemons[0], "192.168.56.12"));
     until!(cluster.cli(0, "check --peers").success());
+    assert!(!cluster.ok(0, "check").contains("gossip"));
     until!(host.output("curl", ["-sf", "--noproxy", "*", "http://127.0.0.1:9555/metrics"]).unwrap().success());
 }
 

@@ -66,7 +66,6 @@ mod rootless;
 mod run;
 mod runtimes;
 mod runtimes_crash;
-mod serf_agent;
 mod setup;
 mod several_addresses;
 mod stats;

@@ -385,6 +385,34 @@ fn send_server_name(host: &Host, name: &str) {
 }
 
 #[test]
+fn gossip_runs_as_its_own_unprivileged_unit() {
+    let (_switch, host, router) = lan();
+    host.add_address("eth0", "192.168.1.5/24").unwrap();
+    let fixture = PackageFixture::installed(&host, &router);
+    let gossip = |name: &str| fixture.ok(&format!("systemctl show trunkline-gossip.service -P {name}"));
+    let report = || fixture.machine.ok("trunkline check || true").unwrap();
+    let is_member =
+        || fixture.ok("trunkline status --format json").contains("\"trunkline\":") && !report().contains("gossip");
+    let settings = "store = \"etcd://127.0.0.1:2379\"\nadvertise = \"eth0\"";
+    fixture.ok(&format!("echo '{settings}' > /etc/trunkline/trunkline.toml"));
+    fixture.ok("systemctl start etcd && systemctl restart trunkline");
+
+    // The machine has no package mirror.
+    until!(report().contains("serf is not installed"));
+    let install = advice::command(&report(), "apt install");
+    fixture.ok(&install.replace("apt install serf", "dpkg -i /var/cache/lab/serf/*.deb"));
+    until!(is_member());
+    let pid = gossip("MainPID");
+    assert_eq!(fixture.ok(&format!("stat -c %U /proc/{pid}")), "trunkline-gossip");
+    assert!(fixture.ok(&format!("grep CapBnd /proc/{pid}/status")).ends_with("\t0000000000000000"));
+
+    fixture.ok("systemctl kill trunkline-gossip");
+    until!(![pid.as_str(), "0"].contains(&gossip("MainPID").as_str()) && is_member());
+    fixture.ok("systemctl stop trunkline.socket trunkline-public.socket trunkline");
+    assert_eq!(gossip("ActiveState"), "inactive");
+}
+
+#[test]
 fn cluster_store_runs_as_its_own_unprivileged_unit() {
     let (_switch, host, router) = lan();
     host.add_address("eth0", "192.168.1.5/24").unwrap();

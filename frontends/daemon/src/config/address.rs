@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use model::LinkName;
 
 /// Default TCP and UDP port for gossip.
-pub(crate) const GOSSIP_PORT: u16 = serf_net::PORT;
+pub(crate) const GOSSIP_PORT: u16 = 7946;
 
 /// The `advertise` setting, which selects the address at which other hosts reach this host.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Maximum number of hosts to join at a time.
@@ -19,7 +18,7 @@ pub(super) struct JoinBackoff {
     delay: Duration,
     next_round: Option<Instant>,
     /// The hosts that were missing at the last call, each with the number of attempts to join it.
-    attempts: BTreeMap<SocketAddr, u32>,
+    attempts: BTreeMap<String, u32>,
 }
 
 impl JoinBackoff {
@@ -27,9 +26,10 @@ impl JoinBackoff {
     ///
     /// A host must be missing in two consecutive calls, because it usually joins by itself. That does not apply if this
     /// host `is_alone`.
-    pub(super) fn choose(&mut self, now: Instant, missing: BTreeSet<SocketAddr>, is_alone: bool) -> Vec<SocketAddr> {
+    pub(super) fn choose(&mut self, now: Instant, missing: BTreeSet<String>, is_alone: bool) -> Vec<String> {
         let earlier = std::mem::take(&mut self.attempts);
-        self.attempts = missing.iter().map(|host| (*host, earlier.get(host).copied().unwrap_or_default())).collect();
+        self.attempts =
+            missing.iter().map(|host| (host.clone(), earlier.get(host).copied().unwrap_or_default())).collect();
         if missing.is_empty() {
             // Recover gradually, because an overloaded cluster can look complete for a moment.
             self.delay /= 2;
@@ -45,7 +45,7 @@ impl JoinBackoff {
         chosen.sort_by_cached_key(|host| (earlier.get(host).copied().unwrap_or_default(), random.hash_one(host)));
         chosen.truncate(MAX_JOINS);
         for host in &chosen {
-            *self.attempts.entry(*host).or_default() += 1;
+            *self.attempts.entry(host.clone()).or_default() += 1;
         }
 
         self.delay = (self.delay * 2).clamp(DELAYS.0, DELAYS.1);
@@ -58,12 +58,12 @@ impl JoinBackoff {
 mod tests {
     use super::*;
 
-    fn hosts(count: u16) -> BTreeSet<SocketAddr> {
-        (0..count).map(|port| SocketAddr::from(([192, 0, 2, 1], port))).collect()
+    fn hosts(count: u16) -> BTreeSet<String> {
+        (0..count).map(|port| format!("192.0.2.1:{port}")).collect()
     }
 
     /// Calls `choose` once per simulated second for ten minutes, and returns all attempts.
-    fn attempts(missing: impl Fn(u64) -> BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
+    fn attempts(missing: impl Fn(u64) -> BTreeSet<String>) -> Vec<String> {
         let mut backoff = JoinBackoff::default();
         let start = Instant::now();
         let rounds = (0..600).map(|at| backoff.choose(start + Duration::from_secs(at), missing(at), false));

@@ -1,61 +1,81 @@
-//! Keeps the gossip membership in line with the hosts that are registered in the store.
+//! Makes the Serf agent join the hosts that are registered in the store, or those in the `join` setting.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use engine::Engine;
-use model::view::{HostState, HostView};
+use model::view::HostState;
 
 use super::backoff::JoinBackoff;
 use super::membership::Membership;
+use super::rpc::{Access, Client};
+use crate::worker::wait_for_stop;
 
-/// Delay before the first comparison, which lets the transport rejoin the members that it knew before a restart.
-const STARTUP_DELAY: Duration = Duration::from_millis(500);
 /// Interval between comparisons while no host is missing.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between comparisons while a host is missing. A comparison itself sends nothing.
 const ACTIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Expels removed hosts and joins missing ones, until `wait_for_stop` returns `true`. With `has_seeds`, joining is left
-/// to the transport.
-pub(super) fn track_hosts(
-    engine: &Engine,
-    membership: &Membership,
-    has_seeds: bool,
-    wait_for_stop: impl Fn(Duration) -> bool,
-) {
-    let mut wait = STARTUP_DELAY;
+/// How long a new agent holds back events while it joins.
+const FIRST_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The deadline for other joins. The agent allows 10 seconds for each host.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Joins a few hosts. Until then, the agent's event clock is behind, and the other members would discard its events.
+pub(super) fn join_at_start(engine: &Engine, seeds: &[String], access: &Access) {
+    let chosen = JoinBackoff::default().choose(Instant::now(), missing(engine, seeds, &BTreeSet::new()), true);
+    join(access, &chosen, FIRST_JOIN_TIMEOUT);
+}
+
+/// Joins missing hosts until `stopped` says to stop.
+pub(super) fn track_hosts(engine: &Engine, seeds: &[String], membership: &Membership, stopped: &Receiver<()>) {
+    let mut wait = ACTIVE_INTERVAL;
     let mut backoff = JoinBackoff::default();
-    let mut key = engine.gossip_key();
 
-    while !wait_for_stop(wait) {
-        let hosts = engine.cached_hosts();
-        let names: BTreeSet<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
-        membership.expel_outdated(|name| names.contains(name));
-        wait = IDLE_INTERVAL;
-        if has_seeds {
-            continue;
-        }
+    while !wait_for_stop(stopped, wait) {
+        let Some(access) = membership.access() else { continue };
 
-        let latest_key = engine.gossip_key();
-        if key != latest_key {
-            key = latest_key;
-            // Earlier attempts may have failed because the key was out of date.
-            backoff = JoinBackoff::default();
-        }
+        // A member that is marked as leaving still responds.
+        let members = membership.members();
+        let live = members.iter().filter(|member| member.status == "alive" || member.status == "leaving");
+        let present: BTreeSet<SocketAddr> = live.map(|member| member.address).collect();
+        let missing = missing(engine, seeds, &present);
+        wait = if missing.is_empty() { IDLE_INTERVAL } else { ACTIVE_INTERVAL };
 
-        let others = hosts.iter().filter(|host| !host.this && host.status == HostState::Alive);
-        let (present, missing): (Vec<&HostView>, Vec<_>) = others.partition(|host| membership.is_alive(&host.name));
-        let missing: BTreeSet<SocketAddr> =
-            missing.iter().filter_map(|host| host.gossip).filter(|at| engine.is_valid_peer_address(at.ip())).collect();
-        if !missing.is_empty() {
-            wait = ACTIVE_INTERVAL;
-        }
+        join(&access, &backoff.choose(Instant::now(), missing, is_alone(&present)), JOIN_TIMEOUT);
+    }
+}
 
-        let chosen = backoff.choose(Instant::now(), missing, present.is_empty());
-        if !chosen.is_empty() {
-            membership.join(&chosen.iter().map(ToString::to_string).collect::<Vec<_>>());
+/// Returns whether the `present` members are no more than this host's own agent.
+fn is_alone(present: &BTreeSet<SocketAddr>) -> bool {
+    present.len() <= 1
+}
+
+/// Returns the addresses to join, given those of the live members.
+fn missing(engine: &Engine, seeds: &[String], present: &BTreeSet<SocketAddr>) -> BTreeSet<String> {
+    if !seeds.is_empty() {
+        return if is_alone(present) { seeds.iter().cloned().collect() } else { BTreeSet::new() };
+    }
+
+    let mut missing = BTreeSet::new();
+    for host in engine.cached_hosts() {
+        let Some(address) = host.gossip else { continue };
+        // A host with another store has no lease in this one, and must still hear which store is current.
+        let may_respond = matches!(host.status, HostState::Alive | HostState::Unknown);
+        if may_respond && !host.this && !present.contains(&address) && engine.is_valid_peer_address(address.ip()) {
+            missing.insert(address.to_string());
         }
+    }
+    missing
+}
+
+fn join(access: &Access, addresses: &[String], timeout: Duration) {
+    if addresses.is_empty() {
+        return;
+    }
+    if let Err(error) = Client::connect(access).and_then(|client| client.join(addresses, timeout)) {
+        tracing::debug!(?addresses, %error, "gossip: failed to join other hosts");
     }
 }
