@@ -21,7 +21,7 @@ use std::path::Path;
 
 pub(crate) use lan::Lan;
 use lan::Node;
-use runner::run_page;
+use runner::{run_page, run_section};
 use testkit::until;
 
 fn repository() -> &'static Path {
@@ -95,6 +95,27 @@ fn two_hosts_page_works() {
     }
     run_page("docs/getting-started/two-hosts.md", &[&host1, &host2]);
     until!(host1.ok("trunkline network ls --quiet").is_empty());
+}
+
+#[test]
+fn overlay_peers_page_works() {
+    const PAGE: &str = "docs/guides/overlay-peers.md";
+    let lan = Lan::new();
+    let host1 = Node::with_package(&lan.host1);
+    let host2 = Node::with_package(&lan.host2);
+    let nodes = [&host1, &host2];
+    for node in nodes {
+        node.start_docker();
+    }
+    run_section(PAGE, "Connect two hosts directly", &nodes);
+    run_section(PAGE, "Use a multicast group", &nodes);
+
+    host1.ok("docker rm -f db cache");
+    for node in nodes {
+        node.ok("docker network rm pair shared");
+    }
+    host2.ok(&format!("trunkline cluster join {}", host1.ok("trunkline cluster init --quiet")));
+    run_section(PAGE, "Install entries on demand", &nodes);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Runs the code blocks of a page in order.
 
+use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -19,7 +20,21 @@ const ANY_LEASE: &str = "192.168.1.1...";
 
 /// Runs a page on `nodes`, and panics at the first command that fails or prints unexpected output.
 pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
-    let blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
+    run_lines(page, 0..usize::MAX, nodes);
+}
+
+/// Runs only the section of a page that has the second-level heading `title`.
+pub(super) fn run_section(page: &str, title: &str, nodes: &[&Node<'_>]) {
+    let text = read(page);
+    let start = text.lines().position(|line| line.strip_prefix("## ") == Some(title));
+    let start = start.unwrap_or_else(|| panic!("{page} has no section {title:?}")) + 1;
+    let length = text.lines().skip(start).take_while(|line| !line.starts_with("## ")).count();
+    run_lines(page, start..start + length + 1, nodes);
+}
+
+fn run_lines(page: &str, lines: Range<usize>, nodes: &[&Node<'_>]) {
+    let mut blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
+    blocks.retain(|block| lines.contains(&block.line));
     assert!(blocks.iter().any(|block| !block.actions.is_empty()), "{page} has no commands");
     let mut printed = String::new();
     let mut lease = EXAMPLE_LEASE.to_owned();
