@@ -20,21 +20,19 @@ use plan::TestEnd;
 use store::Store;
 
 use crate::addresses::kept;
-use crate::addresses::state::pools::PoolId;
 use crate::cluster::epoch::remembered::ANNOUNCEMENT;
-use crate::cluster::gossip::{Gossip, GossipKey};
 use crate::cluster::hosts::{eviction, registration, remains, shutdown};
 use crate::cluster::outage::lookups;
-use crate::cluster::queries::{HostQueries, HostReply, HostRequest};
+use crate::cluster::transfer;
 use crate::config::EngineConfig;
 use crate::context::Context;
 use crate::context::events::EventSubscriber;
+use crate::context::gossip::Gossip;
+use crate::context::queries::{HostQueries, HostReply, HostRequest};
 use crate::diagnosis::metrics::Gauges;
-use crate::diagnosis::test_link::TestLink;
-use crate::diagnosis::{Diagnosis, check, metrics, status, test_link};
+use crate::diagnosis::{Diagnosis, check, metrics, status};
 use crate::docker::create_network::RuntimeNetwork;
 use crate::docker::handoff::{JoinedLink, RuntimeEndpoint};
-use crate::docker::host_gateway::{self, HostGateway};
 use crate::docker::pool::{Pool, PoolRequest};
 use crate::docker::runtime_names::{BoundContainer, BoundNetwork};
 use crate::docker::{
@@ -45,7 +43,8 @@ use crate::endpoints::exposed::Exposed;
 use crate::endpoints::permission::Caller;
 use crate::endpoints::rootless::Rootless;
 use crate::endpoints::{detach, readiness, run_sandboxes};
-use crate::interfaces::host_ip;
+use crate::interfaces::test_link::TestLink;
+use crate::interfaces::{host_ip, test_link};
 use crate::managers::bandwidth::drops::LimitDrops;
 use crate::managers::dns::names;
 use crate::managers::dns::subscriber::DnsSubscriber;
@@ -56,7 +55,9 @@ use crate::managers::stats::Traffic;
 use crate::managers::wireguard::handle::Encryption;
 use crate::networks::{create, define, remove, update};
 use crate::reconcile::{audit, repair, runtime_checks};
-use crate::records::export;
+use crate::registry::addresses::pools::PoolId;
+use crate::registry::host_gateway::HostGateway;
+use crate::schema::gossip_record::GossipKey;
 use crate::views::local_view::LocalView;
 use crate::views::{hosts, lookup, objects, parents};
 use crate::{Error, start};
@@ -87,7 +88,7 @@ impl Engine {
 
     /// Records what `host-gateway` stands for in Docker, so that its containers on a LAN can reach that address.
     pub fn set_host_gateway(&self, gateway: &HostGateway) {
-        host_gateway::set(&self.cx, &self.managers, gateway);
+        repair::set_host_gateway(&self.cx, &self.managers, gateway);
     }
 
     /// Subscribes to the names and addresses of endpoints: first a snapshot, then every change.
@@ -186,7 +187,7 @@ impl Engine {
 
     /// Returns the path of the namespace that guards a local endpoint, if it has a guard.
     pub fn guard_path(&self, endpoint: &model::EndpointId) -> std::path::PathBuf {
-        crate::endpoints::guards::guard_path(&self.cx, endpoint)
+        crate::interfaces::guards::guard_path(&self.cx, endpoint)
     }
 
     /// Returns whether `address` is valid for a remote host. Local addresses are not, because traffic for that host
@@ -210,7 +211,7 @@ impl Engine {
     ///
     /// Fails if reading the store or writing to `to` fails.
     pub fn export(&self, to: impl Write) -> Result<usize, Error> {
-        export::export(&self.cx, to)
+        transfer::export(&self.cx, to)
     }
 
     /// Returns the current object counts for metrics.
@@ -378,7 +379,7 @@ impl Engine {
     /// Unless it was a job with `--rm` (`is_automatic`), it may be recreated. It then keeps its DHCP leases, and other
     /// containers get its addresses only if there are no others.
     pub fn container_removed(&self, id: &str, is_automatic: bool) {
-        kept::container_removed(&self.cx, &self.managers, id, is_automatic);
+        detach::container_removed(&self.cx, &self.managers, id, is_automatic);
     }
 
     /// Returns the IDs of the stopped Docker containers for which [`Self::container_removed`] is expected.

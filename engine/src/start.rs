@@ -7,34 +7,33 @@ use kernel::{Events, Kernel};
 use parking_lot::Mutex;
 use store::Store;
 
-use crate::Error;
 use crate::cluster::epoch::epoch_guard;
 use crate::cluster::epoch::remembered::EpochState;
-use crate::cluster::gossip::GossipSlot;
 use crate::cluster::hosts::{clone_detection, probing, registration};
 use crate::cluster::merge::switch;
 use crate::cluster::outage::lookups;
 use crate::cluster::outage::reachability::Reachability;
-use crate::cluster::queries::QuerySlot;
 use crate::cluster::records::ClusterRecords;
-use crate::cluster::sync::watch_scope::Subscription;
 use crate::cluster::sync::{maintenance, ordering, watcher};
 use crate::config::EngineConfig;
+use crate::context::gossip::GossipSlot;
+use crate::context::queries::QuerySlot;
 use crate::context::readings::Readings;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Threads;
 use crate::context::{Context, this_host};
+use crate::integrity::{scan, write_guard};
 use crate::interfaces::host_ip;
-use crate::managers::Manager;
 use crate::managers::set::Managers;
+use crate::managers::{Manager, Subscription};
 use crate::nftables::Nftables;
 use crate::port_filter::PortFilters;
 use crate::reconcile::{recover, repair, restored, watch};
-use crate::records::integrity::{scan, write_guard};
+use crate::records::Records;
 use crate::records::intent::Intents;
 use crate::records::local::LocalRecords;
-use crate::records::{Records, load};
 use crate::registry::Registry;
+use crate::{Error, load};
 
 /// The engine's components after construction, before records are loaded or threads are started.
 pub(crate) struct Wiring {
@@ -103,7 +102,8 @@ pub(crate) fn wire(
 
     let servers = config.store_servers.iter().map(|server| (server.ip(), "used by the shared store".to_owned()));
     let services = config.services.iter().cloned().chain(servers).collect();
-    let registry = Arc::new(Mutex::new(Registry::new(&this_host, services, &changes)));
+    let identity = (this_host.id.clone(), this_host.name.clone());
+    let registry = Arc::new(Mutex::new(Registry::new(identity, services, &changes)));
     if has_rebooted {
         // Intents do not survive a reboot, so an interrupted attach may have left records in the shared store.
         registry.lock().sweeps.request();

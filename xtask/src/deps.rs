@@ -7,6 +7,7 @@ use crate::cargo::{self, Dependency, Metadata, Package, Target};
 use crate::error::Error;
 
 mod engine;
+mod layers;
 #[cfg(test)]
 mod tests;
 

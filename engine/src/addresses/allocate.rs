@@ -8,13 +8,11 @@ use ledger::{Input, PreviousAssignment, Slot};
 use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
 
 use crate::addresses::{choice, previous, slots};
-use crate::docker::runtime_networks::DOCKER_IPAM_HINT;
-use crate::endpoints::request;
-use crate::endpoints::request::EndpointRequest;
 use crate::error::outage::Outage;
-use crate::networks::in_use;
-use crate::registry::Registry;
-use crate::{Error, schema};
+use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
+use crate::registry::{Registry, in_use};
+use crate::request::EndpointRequest;
+use crate::{Error, request, schema};
 
 /// Claims a specific address. If an endpoint uses it, the error names that endpoint.
 pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address: IpAddr) -> Result<Claim, Error> {

@@ -6,12 +6,11 @@ use ipnet::IpNet;
 use ledger::Offer;
 use model::{EndpointInterface, MacAddr, MacPolicy, Network};
 
-use crate::Error;
 use crate::addresses::{allocate, previous, slots};
-use crate::endpoints::request;
-use crate::endpoints::request::EndpointRequest;
 use crate::error::outage::Outage;
 use crate::registry::Registry;
+use crate::request::EndpointRequest;
+use crate::{Error, request};
 
 /// The number of attempts to create a link whose address is in use, possibly by a namespace that is being deleted.
 const LINK_ATTEMPTS: u32 = 100;
@@ -83,7 +82,7 @@ fn allocate(
     random: [u8; 6],
 ) -> Result<(EndpointInterface, Allocation), Error> {
     let requested = request.addresses();
-    let previous = request.previous.restorable(registry, network, request);
+    let previous = previous::restorable(&request.previous, registry, network, request);
     let interface = allocate::claim(registry, network, request, previous, random)?;
 
     // The container's previous namespace may still hold the addresses.

@@ -1,13 +1,12 @@
 //! Presents the allocator's free addresses to the ledger's ranking.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipam::Family;
 use ledger::{Pool, PreviousAssignment, Reach};
-use model::{AddressRange, Container, Network, NetworkId};
+use model::{AddressRange, Container, Network};
 
-use crate::registry::Registry;
+use crate::registry::{Registry, lineage};
 use crate::{Error, schema};
 
 struct Ranges<'a> {
@@ -90,22 +89,8 @@ pub(crate) fn assignments<'a>(
     network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, Option<u64>)> + use<'a> {
     let ledger = registry.ledger();
-    let all = lineage(registry, network).into_iter().flat_map(|network| ledger.tenancies(&network));
+    let all = lineage::networks(registry, network).into_iter().flat_map(|network| ledger.tenancies(&network));
     all.map(|(_, tenancy)| (&tenancy.assignment, tenancy.recency()))
-}
-
-/// Returns `network` and those that had one of its names, as before `docker compose down`.
-pub(crate) fn lineage(registry: &Registry, network: &Network) -> BTreeSet<NetworkId> {
-    let mut networks = BTreeSet::from([network.id.clone()]);
-    for name in registry.runtimes.docker_names(network).chain([network.name.as_str()]) {
-        networks.extend(registry.ledger().predecessors(&lineage_name(network, name)).cloned());
-    }
-    networks
-}
-
-/// Returns the ledger's name for a network called `name`. Leases and allocated addresses cannot replace each other.
-pub(super) fn lineage_name(network: &Network, name: &str) -> String {
-    if network.settings.dhcp { format!("{name}/dhcp") } else { name.to_owned() }
 }
 
 /// Returns the static addresses of other users' stopped containers, which a rootless `container` must not get.

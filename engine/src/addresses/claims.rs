@@ -4,12 +4,12 @@ use ledger::{Effect, Input, Keep, Ticket};
 use model::EndpointId;
 use store::{Entry, Txn};
 
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{claim_record, slots};
+use crate::addresses::slots;
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::registry::Registry;
-use crate::schema::access;
+use crate::schema::claim_record::Claim;
+use crate::schema::{access, claim_record};
 use crate::{Error, schema};
 
 /// How many claims one transaction deletes or rewrites, which leaves room for the removal of an endpoint.

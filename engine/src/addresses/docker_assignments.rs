@@ -10,8 +10,8 @@ use ledger::{Holder, PreviousAssignment};
 use model::{Container, Network, Runtime};
 
 use crate::addresses::{choice, slots};
-use crate::endpoints::request::EndpointRequest;
 use crate::registry::Registry;
+use crate::request::EndpointRequest;
 
 /// Returns whether `container` is one of the `candidates`. Its ID identifies a container that was renamed.
 pub(crate) fn is_candidate(candidates: &[Container], container: &Container) -> bool {

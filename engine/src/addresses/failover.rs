@@ -8,16 +8,14 @@ use std::net::IpAddr;
 
 use model::{Endpoint, MacAddr, Network};
 
-use crate::addresses::{hint_record, hints};
-use crate::cluster::hosts::host_state::HostState;
+use crate::addresses::hints;
+use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::context::{Context, system};
-use crate::endpoints::request;
 use crate::error::outage::Outage;
-use crate::networks::in_use;
-use crate::registry::Registry;
-use crate::schema::access;
-use crate::{Error, schema};
+use crate::registry::host_state::HostState;
+use crate::registry::{Registry, in_use};
+use crate::schema::{access, hint_record};
+use crate::{Error, request, schema, system};
 
 /// Releases the endpoints on failed hosts that have one of `addresses` or `mac`, if `network` allows that.
 ///

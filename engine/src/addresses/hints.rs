@@ -1,67 +1,28 @@
 //! Exchanges previous assignments with other hosts and with backups, through the records of
-//! [`crate::addresses::hint_record`].
+//! [`crate::schema::hint_record`].
 //!
-//! Each record becomes an input of the ledger. [`Hints`] lists the records only to bound their number.
+//! Each record becomes an input of the ledger. [`crate::registry::hint_index`] bounds their number.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use ledger::{Input, Place, PreviousAssignment};
 use model::{Endpoint, EndpointInterface, Network, NetworkId, Timestamp};
 use store::{Entry, Txn};
 
-use crate::addresses::hint_record::{self, Departure};
 use crate::addresses::{choice, slots};
-use crate::cluster::epoch::epoch_keys::MAX_SHARED_OPERATIONS;
 use crate::context::Context;
 use crate::registry::Registry;
 use crate::registry::index::Key;
+use crate::schema::hint_record::Departure;
+use crate::schema::{MAX_SHARED_OPERATIONS, hint_record};
 use crate::{Error, schema};
 
 /// The maximum number of a container's own older records that one removal deletes.
 const MAX_SUPERSEDED: usize = 4;
 /// The number of records that a user without privileges keeps on a network, so that they cannot displace the others.
 const MAX_PER_USER: usize = 64;
-/// Maximum number of assignments kept per network. The oldest are evicted, because most job and pod names never recur.
-const MAX_PER_NETWORK: usize = 1024;
-/// Maximum number of evictions per new assignment. Concurrent writes by several hosts can require more than one.
-const MAX_EVICTIONS: usize = 4;
-
-/// The records in the store, by network and key.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Hints(BTreeMap<NetworkId, BTreeMap<String, PreviousAssignment>>);
-
-impl Hints {
-    /// Returns a network's assignments with their keys.
-    fn on(&self, network: &NetworkId) -> impl Iterator<Item = (&str, &PreviousAssignment)> + use<'_> {
-        self.0.get(network).into_iter().flatten().map(|(key, assignment)| (key.as_str(), assignment))
-    }
-
-    /// Inserts or replaces an assignment. Returns whether it changed.
-    pub(crate) fn put(&mut self, network: &NetworkId, key: &str, assignment: PreviousAssignment) -> bool {
-        let keys = self.0.entry(network.clone()).or_default();
-        let changed = keys.get(key) != Some(&assignment);
-        keys.insert(key.to_owned(), assignment);
-        changed
-    }
-
-    pub(crate) fn remove_network(&mut self, network: &NetworkId) {
-        self.0.remove(network);
-    }
-
-    /// Returns the keys of the oldest assignments that must be evicted to make room for `key`.
-    fn surplus(&self, network: &NetworkId, key: &str) -> Vec<String> {
-        let Some(keys) = self.0.get(network).filter(|keys| keys.len() >= MAX_PER_NETWORK) else { return Vec::new() };
-
-        let mut others: Vec<_> = keys.iter().filter(|(other, _)| *other != key).collect();
-        let surplus = (others.len() + 1).saturating_sub(MAX_PER_NETWORK).min(MAX_EVICTIONS);
-        if surplus > 0 {
-            others.select_nth_unstable_by_key(surplus - 1, |(_, assignment)| assignment.released);
-        }
-        others.into_iter().take(surplus).map(|(key, _)| key.clone()).collect()
-    }
-}
 
 /// Builds the assignment record to store when `endpoint` is removed. Returns `None` if its addresses are not sticky.
 pub(crate) fn departure(
@@ -150,7 +111,7 @@ fn add(registry: &mut Registry, id: &NetworkId, key: &str, assignment: PreviousA
 
 /// Records that a record was deleted.
 pub(crate) fn remove(registry: &mut Registry, id: &NetworkId, key: &str) {
-    let Some(assignment) = registry.hints.0.get_mut(id).and_then(|keys| keys.remove(key)) else { return };
+    let Some(assignment) = registry.hints.remove(id, key) else { return };
     let Some(network) = registry.networks.get(id) else { return };
     // Other networks on the LAN must still leave the addresses of a removed network's containers alone.
     if registry.networks.is_leaving(network.name.as_str()) {

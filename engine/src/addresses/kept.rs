@@ -3,36 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ledger::{Input, Keep, Slot, Tenancy};
+use ledger::{Input, Keep, Slot};
 use model::{Network, NetworkId, Runtime};
 
 use crate::addresses::{claims, recall};
-use crate::context::{Context, system};
-use crate::managers::set::Managers;
+use crate::context::Context;
 use crate::registry::Registry;
 use crate::{Error, schema};
-
-/// Reports the removal of the container or sandbox `id` to the ledger. `is_automatic` stands for `--rm`.
-pub(crate) fn container_removed(cx: &Context, managers: &Managers, id: &str, is_automatic: bool) {
-    let registry = cx.registry.lock();
-    let slots = registry.ledger().slots().chain(registry.ledger().remembered());
-    let is_removed = |tenancy: &Tenancy| tenancy.instance.as_deref() == Some(id);
-    let own: Vec<&Slot> = slots.filter(|slot| slot.tenancies().iter().any(is_removed)).collect();
-    if own.is_empty() {
-        return;
-    }
-    let may_lose_lease = is_automatic && own.iter().any(|slot| slot.kept_leases().is_some());
-    drop(registry);
-
-    // Services recreate their containers during a shutdown or a boot, and the store or the DHCP server may not be there
-    // when they start.
-    let needs_no_server = cx.records.is_standalone() && !may_lose_lease;
-    let is_final = needs_no_server || (cx.records.outage().is_none() && system::is_fully_running());
-    let keep = if is_final { Keep::No } else { Keep::Bounded };
-    cx.registry.lock().update_ledger(Input::Removed { instance: id.to_owned(), keep, is_automatic });
-    claims::flush_or_defer(cx);
-    managers.dhcp.release_ended(cx);
-}
 
 /// Returns the IDs of the containers of `runtime` whose addresses are kept until their removal is reported.
 fn awaiting_removal(registry: &Registry, runtime: Option<Runtime>) -> BTreeSet<String> {

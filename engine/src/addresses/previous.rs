@@ -5,60 +5,39 @@ use std::net::IpAddr;
 use ledger::{Holder, PreviousAssignment};
 use model::{Endpoint, MacAddr, Network, Runtime};
 
-use crate::Error;
 use crate::addresses::{choice, docker_assignments};
-use crate::endpoints::request;
-use crate::endpoints::request::EndpointRequest;
 use crate::registry::Registry;
+use crate::request::{EndpointRequest, Previous};
+use crate::{Error, request};
 
-/// What a container had before, best first. An attach looks this up once, and each of its stages uses the first
-/// assignment that suits it.
-///
-/// A container can have several, from other hosts, interfaces or replicas. If Docker has not said which container is
-/// starting, the list has those of all candidates.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Previous(Vec<PreviousAssignment>);
+/// Looks up the container of `request` on `network`, and on earlier networks of the same name.
+pub(crate) fn look_up(registry: &Registry, network: &Network, request: &EndpointRequest) -> Previous {
+    let holder = request.holder();
+    let mut found = if holder.runtime == Some(Runtime::Docker) {
+        docker_assignments::ranked(registry, network, request)
+    } else {
+        ranked(registry, network, &holder)
+    };
 
-impl Previous {
-    /// Looks up the container of `request` on `network`, and on earlier networks of the same name.
-    pub(crate) fn of(registry: &Registry, network: &Network, request: &EndpointRequest) -> Self {
-        let holder = request.holder();
-        let mut found = if holder.runtime == Some(Runtime::Docker) {
-            docker_assignments::ranked(registry, network, request)
-        } else {
-            ranked(registry, network, &holder)
-        };
+    // The ledger has an assignment once for each of its addresses.
+    found.dedup();
+    Previous(found.into_iter().cloned().collect())
+}
 
-        // The ledger has an assignment once for each of its addresses.
-        found.dedup();
-        Self(found.into_iter().cloned().collect())
-    }
-
-    /// Returns all assignments.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &PreviousAssignment> {
-        self.0.iter()
-    }
-
-    /// Returns the assignments that a dynamic request may get. A guess must not yield another's static address.
-    pub(crate) fn dynamic(&self) -> impl Iterator<Item = &PreviousAssignment> {
-        self.iter().filter(|old| !old.fixed || old.holder.runtime != Some(Runtime::Docker))
-    }
-
-    /// Returns the best assignment of which `request` can get addresses back at this moment.
-    pub(crate) fn restorable(
-        &self,
-        registry: &Registry,
-        network: &Network,
-        request: &EndpointRequest,
-    ) -> Option<&PreviousAssignment> {
-        let requested = request.addresses();
-        self.dynamic().find(|old| {
-            let mut unleased = old.addresses.iter().filter(|address| !is_leased(network, **address));
-            old.addresses.is_empty()
-                || old.addresses.iter().any(|address| requested.contains(address))
-                || unleased.any(|address| choice::may_return(registry, network, old, *address, request.reach))
-        })
-    }
+/// Returns the best assignment in `previous` of which `request` can get addresses back at this moment.
+pub(crate) fn restorable<'a>(
+    previous: &'a Previous,
+    registry: &Registry,
+    network: &Network,
+    request: &EndpointRequest,
+) -> Option<&'a PreviousAssignment> {
+    let requested = request.addresses();
+    previous.dynamic().find(|old| {
+        let mut unleased = old.addresses.iter().filter(|address| !is_leased(network, **address));
+        old.addresses.is_empty()
+            || old.addresses.iter().any(|address| requested.contains(address))
+            || unleased.any(|address| choice::may_return(registry, network, old, *address, request.reach))
+    })
 }
 
 /// Returns the assignments of a container whose runtime has named it, best first.

@@ -11,12 +11,12 @@ use ledger::{Rank, Reach, Recall};
 use model::{AddressRange, ErrorCode, HostId, Network};
 use store::Txn;
 
-use crate::addresses::claim_record::Claim;
 use crate::addresses::{choice, claims, slots};
-use crate::cluster::hosts::host_state::HostState;
 use crate::context::Context;
-use crate::networks::in_use;
+use crate::registry::host_state::HostState;
+use crate::registry::in_use;
 use crate::schema::access;
+use crate::schema::claim_record::Claim;
 use crate::{Error, schema};
 
 /// How long to wait for a host that stays registered.

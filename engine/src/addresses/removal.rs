@@ -5,14 +5,12 @@ use model::{Endpoint, EndpointId, Network};
 use store::Pending;
 
 use crate::addresses::claims::Work;
-use crate::addresses::hint_record::Departure;
-use crate::addresses::{choice, claims, hint_record, hints, slots};
-use crate::cluster::records::obsolete;
-use crate::context::{Context, system};
-use crate::docker::runtime_networks;
-use crate::registry::Registry;
-use crate::schema::access;
-use crate::{Error, schema};
+use crate::addresses::{choice, claims, hints, obsolete, slots};
+use crate::context::Context;
+use crate::registry::{Registry, lineage, runtime_networks};
+use crate::schema::hint_record::Departure;
+use crate::schema::{access, hint_record};
+use crate::{Error, schema, system};
 
 /// Removes `endpoint`, whose addresses stay in use until `unlink` has deleted its interfaces. `has_run` is false after
 /// a failed attach, which must not replace what is known about the previous user of the addresses. Otherwise, the
@@ -148,6 +146,6 @@ fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint, le
 
     let handoff = registry.runtimes.handoffs.get(&endpoint.id);
     let name = handoff.and_then(|handoff| runtime_networks::name_in_docker(registry, &handoff.network, network));
-    let network_name = choice::lineage_name(network, name.as_ref().unwrap_or(&network.name).as_str());
+    let network_name = lineage::ledger_name(network, name.as_ref().unwrap_or(&network.name).as_str());
     Stop { assignment, instance, keep, network_name, leases }
 }

@@ -6,15 +6,13 @@ use std::time::{Duration, Instant};
 use ledger::{Holder, Input, PreviousAssignment, Recall};
 use model::{Endpoint, Network, Runtime};
 
-use crate::addresses::previous::Previous;
 use crate::addresses::{choice, claims, hints, previous, recall};
-use crate::context::{Context, system};
-use crate::endpoints::request::EndpointRequest;
+use crate::context::Context;
 use crate::interfaces::links::ADDRESS_IN_USE;
-use crate::managers::set::Managers;
 use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::{Error, schema};
+use crate::request::EndpointRequest;
+use crate::{Error, schema, system};
 
 /// How long a Nomad allocation waits for the detach of the one that it may be replacing to begin, and to finish.
 const DETACH_START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,8 +51,8 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
         let registry = cx.registry.lock();
         let is_detaching = replicas.iter().any(|id| registry.endpoints.is_changing(id));
         let timeout = if is_detaching { DETACH_TIMEOUT } else { DETACH_START_TIMEOUT };
-        let previous = Previous::of(&registry, &network, request);
-        if started.elapsed() >= timeout || previous.restorable(&registry, &network, request).is_some() {
+        let previous = previous::look_up(&registry, &network, request);
+        if started.elapsed() >= timeout || previous::restorable(&previous, &registry, &network, request).is_some() {
             return;
         }
         drop(registry);
@@ -62,18 +60,12 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
     }
 }
 
-/// Gets the previous addresses of `request` back from other hosts, and probes the LAN for them.
-pub(crate) fn prepare(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
-    recall_previous_addresses(cx, network, request);
-    probe_previous_addresses(cx, managers, network, request);
-}
-
 /// Recalls a container's previous addresses from the hosts that keep them, unless it has others that are free.
-pub(super) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {
+pub(crate) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
     let previous = request.previous.dynamic().find(|old| !kept_elsewhere(&registry, network, request, old).is_empty());
     let Some(previous) = previous else { return };
-    if request.previous.restorable(&registry, network, request).is_some_and(|free| free != previous) {
+    if previous::restorable(&request.previous, &registry, network, request).is_some_and(|free| free != previous) {
         return;
     }
 
@@ -108,21 +100,9 @@ fn kept_elsewhere(
 }
 
 /// Returns the addresses of `old` that neither a static address nor a lease replaces.
-fn dynamic_addresses(network: &Network, request: &EndpointRequest, old: &PreviousAssignment) -> Vec<IpAddr> {
+pub(crate) fn dynamic_addresses(network: &Network, request: &EndpointRequest, old: &PreviousAssignment) -> Vec<IpAddr> {
     let unleased = old.addresses.iter().copied().filter(|address| !previous::is_leased(network, *address));
     unleased.filter(|address| request.has_room_for(network, *address)).collect()
-}
-
-/// Probes the LAN for an endpoint's previous addresses, and excludes those that another device now uses. A container
-/// that restarts immediately skips the probe.
-fn probe_previous_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
-    let registry = cx.registry.lock();
-    let Some(previous) = request.previous.restorable(&registry, network, request) else { return };
-    let mut addresses = dynamic_addresses(network, request, previous);
-    addresses.retain(|address| registry.addresses.allocator.is_allocatable(&network.name, *address));
-    drop(registry);
-
-    managers.probe.exclude_used_addresses(cx, network, &managers.probe.filter_unprobed(network, addresses));
 }
 
 /// Discards an endpoint's previous assignment if `error` shows that another link on the parent has its MAC address (or,

@@ -7,10 +7,10 @@ use ledger::{Input, OwnClaim, Place, Proof, Slot, Ticket};
 use model::{Endpoint, HostId, Network};
 use store::{Change, Entry, Txn};
 
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{choice, claim_record};
 use crate::registry::Registry;
 use crate::registry::phase::Phase;
+use crate::schema::claim_record;
+use crate::schema::claim_record::Claim;
 use crate::{Error, addresses, schema};
 
 pub(crate) fn place(network: &Network, address: IpAddr) -> Place {
@@ -139,22 +139,4 @@ pub(crate) fn due(registry: &Registry) -> impl Iterator<Item = &Slot> {
 fn can_flush(registry: &Registry, place: &Place) -> bool {
     let mut published = registry.obsolete.values().flat_map(|endpoint| endpoint.ep_iface.addresses());
     !may_have_unknown_user(registry, &place.key) && published.all(|other| other.addr() != place.address)
-}
-
-/// Tells the allocator which addresses of a new `network` have been used before, so that it suggests others first.
-pub(crate) fn requeue_remembered(registry: &mut Registry, network: &Network) {
-    let lineage = choice::lineage(registry, network);
-    let mut used = Vec::new();
-    for slot in registry.ledger().remembered().filter(|slot| network.subnet_of(slot.place.address).is_some()) {
-        let Some(last) = slot.tenancies().last() else { continue };
-        let is_relevant = slot.is_expected() || lineage.contains(&last.network);
-        if is_relevant && schema::claim_key(network, slot.place.address) == slot.place.key {
-            used.push((last.assignment.released, slot.place.address, slot.is_expected()));
-        }
-    }
-
-    used.sort();
-    for (_, address, is_expected) in used {
-        registry.addresses.requeue(network, address, is_expected);
-    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use kernel::Netns;
-use model::{Attachment, Endpoint, EndpointId, ErrorCode, Network, NetworkId};
+use model::{Attachment, Endpoint, EndpointId, ErrorCode, NetworkId};
 use plan::LinkTag;
 use store::{Entry, MAX_OPERATIONS, Txn};
 
@@ -12,12 +12,12 @@ use crate::cluster::epoch::epoch_keys;
 use crate::cluster::outage::local_copies;
 use crate::cluster::outage::local_copies::{COMPLETE, SNAPSHOT_REVISION};
 use crate::cluster::records::ClusterRecords;
-use crate::context::{Context, system};
-use crate::endpoints::persist;
-use crate::interfaces::{links, namespaces};
+use crate::context::Context;
+use crate::interfaces::namespaces;
 use crate::managers::host_access::addresses;
+use crate::networks::dismantle;
 use crate::schema::{SNAPSHOT, access, host_addresses, validate};
-use crate::{Error, schema};
+use crate::{Error, persist, schema, system};
 
 /// Returns the cached snapshot's entries and its revision in the shared store, which is 0 if there is no snapshot.
 pub(super) fn load_snapshot(cx: &Context) -> Result<(Vec<Entry>, u64), Error> {
@@ -187,15 +187,6 @@ fn has_host_access_addresses(cx: &Context, network: &NetworkId, addresses: &[IpA
     Ok(addresses.iter().all(|address| assigned.contains(address)))
 }
 
-/// Removes the host-access interface of a network that stayed with the cluster, or was merged into another.
-pub(super) fn remove_host_access_link(cx: &Context, network: &Network) -> Result<(), Error> {
-    let tag = plan::host_access_tag(&network.id);
-    let name = plan::host_access_name(&network.id);
-    let observed = cx.kernel.observe(&Netns::Host, Some(&[tag])).map_err(Error::kernel("inspect", &name))?;
-    // Another host chose the network's ID, and thus the tag.
-    if observed.iter().any(|link| link.info.name == name) { links::remove_host_link(cx, tag, &name) } else { Ok(()) }
-}
-
 /// Deletes the cached snapshot on a standalone host. If the host later joined a cluster, a stale snapshot would make
 /// the shared store appear restored and bring deleted networks back.
 pub(crate) fn delete_snapshot(cx: &Context) -> Result<(), Error> {
@@ -208,7 +199,7 @@ pub(crate) fn delete_snapshot(cx: &Context) -> Result<(), Error> {
         if !exists(&entry.key)?
             && let Ok(network) = validate::network(&entry.key, &entry.value)
         {
-            remove_host_access_link(cx, &network)?;
+            dismantle::remove_host_access_link(cx, &network)?;
         }
     }
 

@@ -3,24 +3,24 @@
 //! Both directions are idempotent and change nothing in the kernel. The next engine to start adopts the records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 
 use ledger::Record;
 use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
 use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
 
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{claim_record, hint_record};
 use crate::cluster::epoch::epoch_keys;
 use crate::cluster::merge::{self, Merge, switch};
 use crate::cluster::outage::local_copies;
 use crate::cluster::outage::local_copies::COMPLETE;
-use crate::context::this_host;
+use crate::context::{Context, this_host};
 use crate::docker::binding;
-use crate::docker::runtime_networks::Binding;
 use crate::managers::policy::record;
 use crate::networks::local_parent;
 use crate::records::export;
-use crate::schema::{SNAPSHOT, access, host_addresses};
+use crate::registry::runtimes::Binding;
+use crate::schema::claim_record::Claim;
+use crate::schema::{SNAPSHOT, access, claim_record, hint_record, host_addresses};
 use crate::{Error, schema};
 
 /// The records that apply to a whole host or cluster.
@@ -354,4 +354,15 @@ fn conflict(network: &Network, other: &Network) -> Option<String> {
 
     let vni = network.vni?;
     (other.vni == Some(vni)).then(|| format!("{name} and {other_name} both use VNI {vni}"))
+}
+
+/// Writes all shared records in the format of [`store::transfer::export`] and returns their count.
+pub(crate) fn export(cx: &Context, to: impl Write) -> Result<usize, Error> {
+    let failed = Error::store("export", "the store");
+    epoch_keys::check_store_format(&*cx.store).map_err(&failed)?;
+
+    let (mut entries, _) = cx.store.list("").map_err(&failed)?;
+    entries.retain(|entry| export::is_shared_record(&entry.key));
+    cx.records.prepare_export(&mut entries);
+    store::transfer::write(entries.into_iter(), to).map_err(&failed)
 }

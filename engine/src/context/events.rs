@@ -8,7 +8,7 @@ use model::Timestamp;
 use model::view::Event;
 use parking_lot::{Condvar, Mutex};
 
-use crate::context::system;
+use crate::system;
 
 /// Number of events that the log buffers, and therefore the maximum lag of a subscriber.
 ///

@@ -1,12 +1,13 @@
 //! The dependencies that operations and managers share.
 //!
 //! Start with [`Context`]. The files in this folder define the handles that belong to no topic, such as the object
-//! [`locks`], the background [`threads`] and the log of [`events`].
+//! [`locks`], the background [`threads`] and the log of [`events`], and the transports for [`gossip`] and [`queries`].
 
 pub(crate) mod events;
+pub(crate) mod gossip;
 pub(crate) mod locks;
+pub(crate) mod queries;
 pub(crate) mod readings;
-pub(crate) mod system;
 pub(crate) mod this_host;
 pub(crate) mod threads;
 
@@ -18,15 +19,15 @@ use model::EndpointId;
 use parking_lot::Mutex;
 use store::Store;
 
-use crate::cluster::gossip::GossipSlot;
-use crate::cluster::queries::QuerySlot;
 use crate::config::EngineConfig;
 use crate::context::events::EventLog;
+use crate::context::gossip::GossipSlot;
 use crate::context::locks::Locks;
+use crate::context::queries::QuerySlot;
 use crate::context::readings::Readings;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Threads;
-use crate::diagnosis::repairs::RepairLog;
+use crate::findings::repairs::RepairLog;
 use crate::nftables::Nftables;
 use crate::port_filter::PortFilters;
 use crate::records::Records;

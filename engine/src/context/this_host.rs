@@ -6,9 +6,8 @@ use model::{ErrorCode, HostId, NamespaceId};
 use parking_lot::Mutex;
 use store::{Store, Txn};
 
-use crate::Error;
 use crate::config::{EngineConfig, HostConfig};
-use crate::context::system;
+use crate::{Error, system};
 
 /// Key of the host ID in the embedded store.
 pub(crate) const ID: &str = "host-id/";

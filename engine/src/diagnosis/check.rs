@@ -7,15 +7,14 @@ use model::view::Finding;
 use model::{FindingCode, Network, Runtime, Subject};
 use plan::LinkInfo;
 
-use crate::Error;
-use crate::addresses::claim_audit;
-use crate::addresses::claim_audit::ClaimSource;
 use crate::cluster::hosts::duplicates;
 use crate::context::{Context, this_host};
-use crate::diagnosis::failed_starts::FailedStarts;
-use crate::diagnosis::{check_host, findings, settled};
+use crate::diagnosis::{check_host, settled};
 use crate::docker::{binding, handoff_link, naming, swaps};
-use crate::endpoints::{evicted, persist};
+use crate::endpoints::failed_starts::FailedStarts;
+use crate::endpoints::{evicted, orphans};
+use crate::integrity::scan;
+use crate::interfaces::drift;
 use crate::managers::board::outcome::Outcome;
 use crate::managers::board::test_names;
 use crate::managers::set::Managers;
@@ -23,9 +22,10 @@ use crate::managers::{dns, port_filter, ports, route_export};
 use crate::networks::update::rollout;
 use crate::networks::{bridge_vlan, mistakes};
 use crate::nftables::Owner;
-use crate::reconcile::{drift, intents, orphans, repair};
-use crate::records::integrity::scan;
+use crate::reconcile::claim_audit::ClaimSource;
+use crate::reconcile::{claim_audit, intents, repair};
 use crate::views::hosts;
+use crate::{Error, findings, persist};
 
 /// Runs both audits, records them on the board, and returns its findings.
 pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {

@@ -5,7 +5,7 @@ use model::{FindingCode, HostId, Subject};
 use plan::LinkInfo;
 
 use crate::context::Context;
-use crate::networks::in_use;
+use crate::registry::in_use;
 
 /// Length of history at which a warning is due. Trunkline fills a quarter of etcd's default quota with this many.
 const MAX_REVISIONS: u64 = 400_000;

@@ -7,13 +7,14 @@ use ipnet::IpNet;
 use model::{AddressRange, Bandwidth, EndpointId, FindingCode, Network, Timestamp};
 use plan::port_filter::Reason;
 
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::diagnosis::Diagnosis;
 use crate::managers::bandwidth;
 use crate::managers::floating::FloatingIpHolders;
 use crate::managers::multicast::MulticastStats;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
+use crate::system;
 
 /// A snapshot of the engine's object counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

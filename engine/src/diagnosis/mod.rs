@@ -1,9 +1,8 @@
 //! Finds problems and reports them, for `trunkline check`, `status` and the metrics. Start with [`check`].
 //!
 //! [`check`] compares the records with the kernel and collects the findings of the managers. [`check_host`] covers the
-//! store and the underlay, and [`settled`] leaves out what is only an operation in progress. [`failed_starts`] and
-//! [`repairs`] remember problems that an audit could not see afterward. [`findings`] builds the messages that several
-//! modules share.
+//! store and the underlay, and [`settled`] leaves out what is only an operation in progress. [`crate::findings`]
+//! builds the messages that several modules share.
 //!
 //! The daemon schedules the tests, and uses [`Diagnosis`] for those that need the engine's state, such as [`switch`]
 //! and [`peer_tunnels`]. All outcomes go to the [board](crate::managers::board), which hides those that are only
@@ -13,16 +12,11 @@
 
 pub(crate) mod check;
 mod check_host;
-pub(crate) mod failed_starts;
-pub(crate) mod findings;
-pub(crate) mod mac_filter;
 pub(crate) mod metrics;
 pub(crate) mod peer_tunnels;
-pub(crate) mod repairs;
 mod settled;
 pub(crate) mod status;
 mod switch;
-pub(crate) mod test_link;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use model::{Driver, Host, HostId};
 
-use crate::cluster::hosts::liveness::Liveness;
 use crate::context::Context;
+use crate::registry::liveness::Liveness;
 
 /// The largest packet that the shared overlays send in one way.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]

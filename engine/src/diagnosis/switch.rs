@@ -6,15 +6,13 @@ use std::net::IpAddr;
 use kernel::LanInterface;
 use model::{Endpoint, EndpointId, LinkName, Network, Subject};
 
-use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
-use crate::diagnosis::mac_filter;
-use crate::endpoints::sandbox;
-use crate::interfaces::lan;
+use crate::interfaces::{lan, mac_filter, sandbox};
 use crate::managers::board::outcome::Outcome;
 use crate::managers::board::test_names;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
+use crate::registry::addresses::excluded_addresses;
 
 /// Returns the networks that have local endpoints and allow probes, each with its parent.
 fn networks_in_use(registry: &Registry) -> impl Iterator<Item = (&LinkName, &Network)> {

@@ -10,13 +10,12 @@ use model::view::Finding;
 use model::{FindingCode, Network, Runtime, Subject};
 use store::{Entry, Txn};
 
-use crate::addresses::state::address_space;
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::docker::runtime_networks;
-use crate::docker::runtime_networks::Binding;
-use crate::networks::update::pending_updates;
+use crate::registry::addresses::address_space;
+use crate::registry::runtimes::Binding;
+use crate::registry::{pending_updates, runtime_networks};
 use crate::schema::{access, rewrite};
 use crate::{Error, ObjectKind, schema};
 

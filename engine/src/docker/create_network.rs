@@ -15,17 +15,16 @@ use model::view::NetworkCreated;
 use model::{AddressRange, ErrorCode, Network, NetworkSpec, Parent, Runtime};
 
 use crate::Error;
-use crate::addresses::state::address_space::DOCKER_HOST_LABEL;
-use crate::addresses::state::pools::{PendingPool, PoolId};
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::docker::definition::Definition;
-use crate::docker::runtime_networks::{
-    Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name,
-};
 use crate::docker::{binding, definition, pending_pools, pool, remove_network, runtime_names};
 use crate::managers::set::Managers;
 use crate::networks::{create, default_subnet, define, local_parent};
+use crate::registry::addresses::address_space::DOCKER_HOST_LABEL;
+use crate::registry::addresses::pools::{PendingPool, PoolId};
+use crate::registry::runtime_networks::{DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL};
+use crate::registry::runtimes::{Binding, BindingState, generated_name};
 
 /// The maximum number of attempts while other hosts create or remove networks.
 const MAX_ATTEMPTS: u32 = 250;

@@ -6,13 +6,13 @@ use ipnet::IpNet;
 use model::{ErrorCode, Network, NetworkSpec, Parent, Settings, option};
 
 use crate::Error;
-use crate::addresses::state::pools::{PendingPool, PoolId};
 use crate::context::Context;
-use crate::docker::runtime_networks;
-use crate::docker::runtime_networks::{
+use crate::networks::{define, local_parent};
+use crate::registry::addresses::pools::{PendingPool, PoolId};
+use crate::registry::runtime_networks;
+use crate::registry::runtime_networks::{
     DEFAULT_POOLS_LABEL, DOCKER_IPAM_HINT, DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL,
 };
-use crate::networks::{define, local_parent};
 
 /// The settings that a Docker network requests.
 pub(super) struct Definition {

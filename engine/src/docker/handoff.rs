@@ -14,19 +14,17 @@ use model::{
 };
 use plan::Route;
 
-use crate::addresses::offer;
+use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
-use crate::docker::{dhcp_ipam, handoff_link, naming, recreate_link};
+use crate::docker::{dhcp_ipam, handoff_link, naming, offer, recreate_link};
 use crate::endpoints::attach::{HandoffRequest, Workload, pipeline};
-use crate::endpoints::request::EndpointRequest;
-use crate::endpoints::{detach, driver_links, persist};
+use crate::endpoints::{detach, driver_links, orphans};
 use crate::interfaces::namespaces::HOST;
 use crate::managers::set::Managers;
 use crate::networks::parent;
-use crate::reconcile::orphans;
-use crate::{Error, ObjectKind};
+use crate::request::EndpointRequest;
+use crate::{Error, ObjectKind, persist, system};
 
 /// A runtime's parameters for a new endpoint. The runtime has either reserved the addresses or allocated them itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -13,17 +13,15 @@ use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Pro
 use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, ObservedLink, Op, Route};
 
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::docker::hold::UP_TIMEOUT;
 use crate::docker::{accept_ra, hold, recreate_link};
-use crate::endpoints::{detach, persist, sandbox};
-use crate::interfaces::{links, namespaces};
+use crate::endpoints::detach;
+use crate::interfaces::{links, namespaces, protect, sandbox};
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::set::Managers;
-use crate::managers::{SandboxNeed, overlay};
-use crate::port_filter::protect;
+use crate::managers::{SandboxNeed, overlay, sandbox_setup};
 use crate::registry::Registry;
-use crate::{Error, endpoints};
+use crate::{Error, findings, persist};
 
 /// The time after `Join` within which a link that has left the host should have been found in its sandbox.
 const MOVE_TIME: Duration = Duration::from_secs(10);
@@ -169,7 +167,7 @@ fn predates_boot(cx: &Context, endpoint: &Endpoint) -> bool {
 pub(crate) fn follow_handoff(cx: &Context, managers: &Managers, id: &EndpointId) -> bool {
     let Some((network, endpoint, _)) = persist::find_handoff(cx, id) else { return false };
     let was_held = cx.registry.lock().endpoints.handoff_progress(id).is_held;
-    if !was_held && endpoints::sandbox_setup::sandbox_need(cx, managers, &network, &endpoint) == SandboxNeed::None {
+    if !was_held && sandbox_setup::sandbox_need(cx, managers, &network, &endpoint) == SandboxNeed::None {
         return false;
     }
 

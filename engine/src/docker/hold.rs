@@ -11,13 +11,12 @@ use model::{Driver, Endpoint, ErrorCode, MacvlanMode, Network};
 use plan::{LinkInfo, LinkTag, ObservedKind, Op};
 
 use crate::context::Context;
-use crate::endpoints::sandbox::SandboxLinks;
-use crate::endpoints::{persist, sandbox};
-use crate::interfaces::links;
-use crate::managers::SandboxNeed;
+use crate::interfaces::sandbox::SandboxLinks;
+use crate::interfaces::{links, sandbox};
 use crate::managers::set::Managers;
+use crate::managers::{SandboxNeed, sandbox_setup};
 use crate::registry::endpoints::HandoffProgress;
-use crate::{Error, endpoints};
+use crate::{Error, persist};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// How long Docker may take to bring up a link that it has moved. It typically takes 20 ms.
@@ -51,7 +50,7 @@ pub(super) fn prepare_join(
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<Option<Op>, Error> {
-    let must_hold = endpoints::sandbox_setup::sandbox_need(cx, managers, network, endpoint) == SandboxNeed::Hold;
+    let must_hold = sandbox_setup::sandbox_need(cx, managers, network, endpoint) == SandboxNeed::Hold;
     let is_held = must_hold && holdable_mode(network).is_some();
     if must_hold && !is_held && !has_sandbox(cx, endpoint) {
         let message = format!(
@@ -80,8 +79,7 @@ pub(super) fn configure_moved_link(
     timeout: Duration,
 ) -> Result<(), Error> {
     let release = release_op(network, link);
-    if release.is_none() && endpoints::sandbox_setup::sandbox_need(cx, managers, network, endpoint) == SandboxNeed::None
-    {
+    if release.is_none() && sandbox_setup::sandbox_need(cx, managers, network, endpoint) == SandboxNeed::None {
         return Ok(());
     }
 
@@ -89,7 +87,7 @@ pub(super) fn configure_moved_link(
     let egress_port = links.docker_egress.as_ref().map(|egress| egress.port.index);
     let progress = HandoffProgress { is_held: release.is_some(), is_configured: true, egress_port };
     cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
-    endpoints::sandbox_setup::configure_links(cx, managers, network, endpoint, &links)?;
+    sandbox_setup::configure_links(cx, managers, network, endpoint, &links)?;
 
     if let Some(release) = release {
         let released = cx.kernel.apply(&links.netns, LinkTag::of(endpoint.id.as_str()), &[release]);

@@ -9,8 +9,8 @@
 //! [`naming`] makes that choice final once the name is known, and [`remove_network`] undoes it. [`runtime_names`]
 //! records the names and labels that the protocol does not carry.
 //!
-//! [`runtimes`] and [`runtime_networks`] are this topic's part of the registry. The protocol itself is parsed in
-//! `frontends/docker`.
+//! [`offer`] reserves an address before its endpoint exists. This topic's state is in [`crate::registry::runtimes`],
+//! and the protocol itself is parsed in `frontends/docker`.
 
 mod accept_ra;
 pub(crate) mod binding;
@@ -20,15 +20,13 @@ pub(crate) mod dhcp_ipam;
 pub(crate) mod handoff;
 pub(crate) mod handoff_link;
 mod hold;
-pub(crate) mod host_gateway;
 pub(crate) mod naming;
+pub(crate) mod offer;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;
 pub(crate) mod recreate_link;
 pub(crate) mod remove_network;
 pub(crate) mod runtime_names;
-pub(crate) mod runtime_networks;
-pub(crate) mod runtimes;
 pub(crate) mod session;
 pub(crate) mod static_ipam;
 pub(crate) mod swaps;

@@ -12,12 +12,13 @@ use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
 use crate::docker::definition::Definition;
-use crate::docker::runtime_networks::{Binding, BindingState, DOCKER_NAME_LABEL, DOCKER_PROVISIONAL_LABEL};
-use crate::docker::{binding, create_network, remove_network, runtime_names, runtime_networks};
+use crate::docker::{binding, create_network, remove_network, runtime_names};
 use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::networks::{define, local_parent};
-use crate::registry::{Registry, reference};
+use crate::registry::runtime_networks::DOCKER_PROVISIONAL_LABEL;
+use crate::registry::runtimes::{Binding, BindingState, DOCKER_NAME_LABEL};
+use crate::registry::{Registry, reference, runtime_networks};
 
 /// The result of resolving a Docker network's name.
 enum Outcome {

@@ -9,11 +9,11 @@ use model::view::Finding;
 use model::{FindingCode, Name, Network, NetworkSpec, Subject};
 use store::Txn;
 
-use crate::addresses::state::pools::{PendingPool, PoolId};
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::registry::Registry;
+use crate::registry::addresses::pools::{PendingPool, PoolId};
 use crate::schema::{PENDING_POOLS, access};
-use crate::{Error, schema};
+use crate::{Error, schema, system};
 
 /// Returns whether `network` has exactly this pool.
 ///

@@ -10,16 +10,15 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use model::{Container, ErrorCode, Name, Network};
 
-use crate::Error;
-use crate::addresses::offer;
-use crate::addresses::offer::AddressRequest;
-use crate::addresses::state::pools;
-use crate::addresses::state::pools::{PendingPool, PoolId};
-use crate::context::{Context, system};
-use crate::docker::{pending_pools, runtime_names, runtime_networks};
+use crate::context::Context;
+use crate::docker::offer::AddressRequest;
+use crate::docker::{offer, pending_pools, runtime_names};
 use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
-use crate::registry::Registry;
+use crate::registry::addresses::pools;
+use crate::registry::addresses::pools::{PendingPool, PoolId};
+use crate::registry::{Registry, runtime_networks};
+use crate::{Error, system};
 
 /// A container runtime's request for an address pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -334,7 +333,7 @@ fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {
 
 #[cfg(test)]
 mod tests {
-    use crate::addresses::state::pools::PoolId;
+    use crate::registry::addresses::pools::PoolId;
 
     #[test]
     fn pool_id_round_trips_and_rejects_invalid_input() {

@@ -9,13 +9,12 @@ use ipnet::IpNet;
 use model::{Endpoint, EndpointId, Handoff, HandoffInterface, Network, Stage};
 use plan::{LinkNameSpec, ObservedLink, Route, Sysctl, SysctlFamily};
 
-use crate::Error;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::docker::accept_ra;
-use crate::endpoints::persist;
+use crate::interfaces::drift::Drift;
 use crate::interfaces::{links, namespaces};
 use crate::managers::overlay;
-use crate::reconcile::drift::Drift;
+use crate::{Error, persist, system};
 
 /// The time after a change of stage, in milliseconds, at which Docker has probably just finished its configuration.
 const SETTLING_MS: Range<u64> = 250..30_000;

@@ -8,11 +8,13 @@ use model::{EndpointId, ErrorCode, Network, Runtime};
 
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::docker::runtime_networks::{AUTO_REMOVE_LABEL, Binding, BindingState};
-use crate::docker::{binding, runtime_networks};
-use crate::endpoints::{detach, podman};
+use crate::docker::binding;
+use crate::endpoints::detach;
 use crate::managers::set::Managers;
-use crate::networks::remove;
+use crate::networks::{podman, remove};
+use crate::registry::runtime_networks;
+use crate::registry::runtime_networks::AUTO_REMOVE_LABEL;
+use crate::registry::runtimes::{Binding, BindingState};
 use crate::{Error, schema};
 
 /// Removes the mapping of a runtime's network, and the Trunkline network if Docker created it and it is now unused.

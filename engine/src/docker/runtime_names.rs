@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 
 use model::{Container, Endpoint, EndpointId, Labels, Name, Network, Owner, Runtime, Stage};
 
-use crate::Error;
-use crate::addresses::state::address_space;
-use crate::addresses::state::pools::PoolId;
 use crate::addresses::{docker_assignments, previous};
-use crate::cluster::sync::trust;
 use crate::context::Context;
-use crate::docker::runtime_networks;
-use crate::docker::runtime_networks::{Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name};
-use crate::endpoints::persist;
 use crate::managers::set::Managers;
-use crate::registry::Registry;
+use crate::registry::addresses::address_space;
+use crate::registry::addresses::pools::PoolId;
+use crate::registry::runtime_networks::DEFAULT_POOLS_LABEL;
+use crate::registry::runtimes::{Binding, BindingState, generated_name};
+use crate::registry::{Registry, runtime_networks, trust};
+use crate::{Error, persist};
 
 /// One of a container runtime's networks on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,12 +9,12 @@ use ledger::Input;
 use model::view::Finding;
 use model::{Container, DriverKind, EndpointId, FindingCode, Stage, Subject};
 
-use crate::Error;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::docker::handoff_link;
-use crate::endpoints::{detach, persist};
+use crate::endpoints::detach;
 use crate::managers::set::Managers;
 use crate::registry::index::Key;
+use crate::{Error, persist, system};
 
 /// Handles the activation of the network driver `driver`, or of the IPAM driver if that is `None`.
 pub(crate) fn start(cx: &Context, managers: &Managers, driver: Option<DriverKind>) {

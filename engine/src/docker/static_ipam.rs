@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 
 use crate::Error;
-use crate::addresses::offer::{self, AddressRequest};
 use crate::context::Context;
-use crate::docker::{binding, naming};
+use crate::docker::offer::AddressRequest;
+use crate::docker::{binding, naming, offer};
 use crate::managers::set::Managers;
 
 /// Sets `address` aside for the next endpoint of Docker's network `id`, and returns it with its prefix length.

@@ -1,22 +1,23 @@
 //! Detaches endpoints. See [`crate::endpoints::teardown`] for the order in which resources are removed.
 
 use kernel::Netns;
+use ledger::{Input, Keep, Slot, Tenancy};
 use model::request::Target;
 use model::view::EndpointView;
 use model::{Endpoint, EndpointId, Stage};
 
-use crate::Error;
+use crate::addresses::claims;
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::endpoints::permission::Caller;
-use crate::endpoints::{permission, persist, target, teardown};
+use crate::endpoints::{orphans, permission, target, teardown};
 use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
-use crate::reconcile::orphans;
 use crate::records::intent::Intent;
 use crate::registry::FailedTeardown;
 use crate::registry::phase::Phase;
 use crate::views::objects;
+use crate::{Error, persist, system};
 
 /// Detaches each of `endpoints` whose namespace no longer exists.
 pub(crate) fn detach_stale(cx: &Context, managers: &Managers, endpoints: Vec<Endpoint>) -> Result<(), Error> {
@@ -83,4 +84,26 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
         cx.events.emit(EventKind::ENDPOINT_DISCONNECT, id.as_str(), &endpoint.display_name(), &attributes);
     }
     Ok(())
+}
+
+/// Reports the removal of the container or sandbox `id` to the ledger. `is_automatic` stands for `--rm`.
+pub(crate) fn container_removed(cx: &Context, managers: &Managers, id: &str, is_automatic: bool) {
+    let registry = cx.registry.lock();
+    let slots = registry.ledger().slots().chain(registry.ledger().remembered());
+    let is_removed = |tenancy: &Tenancy| tenancy.instance.as_deref() == Some(id);
+    let own: Vec<&Slot> = slots.filter(|slot| slot.tenancies().iter().any(is_removed)).collect();
+    if own.is_empty() {
+        return;
+    }
+    let may_lose_lease = is_automatic && own.iter().any(|slot| slot.kept_leases().is_some());
+    drop(registry);
+
+    // Services recreate their containers during a shutdown or a boot, and the store or the DHCP server may not be there
+    // when they start.
+    let needs_no_server = cx.records.is_standalone() && !may_lose_lease;
+    let is_final = needs_no_server || (cx.records.outage().is_none() && system::is_fully_running());
+    let keep = if is_final { Keep::No } else { Keep::Bounded };
+    cx.registry.lock().update_ledger(Input::Removed { instance: id.to_owned(), keep, is_automatic });
+    claims::flush_or_defer(cx);
+    managers.dhcp.release_ended(cx);
 }

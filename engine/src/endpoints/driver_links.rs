@@ -7,12 +7,11 @@ use model::{Endpoint, Handoff, Network};
 use plan::{LinkNameSpec, LinkTag, Op};
 
 use crate::context::Context;
-use crate::endpoints::{guards, persist, sandbox};
 use crate::interfaces::links::ADDRESS_IN_USE;
-use crate::interfaces::{links, namespaces};
-use crate::managers::overlay;
+use crate::interfaces::{guards, links, namespaces, sandbox};
 use crate::managers::set::Managers;
-use crate::{Error, endpoints};
+use crate::managers::{overlay, sandbox_setup};
+use crate::{Error, persist};
 
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -54,7 +53,7 @@ pub(crate) fn create_endpoint_links(
 ) -> Result<Option<LinkRef>, Error> {
     if network.settings.driver.is_overlay() {
         let link = managers.overlay.create_links(cx, network, endpoint, await_claims)?;
-        endpoints::sandbox_setup::configure_sandbox(cx, managers, network, endpoint)?;
+        sandbox_setup::configure_sandbox(cx, managers, network, endpoint)?;
         return Ok(link);
     }
 
@@ -82,13 +81,13 @@ fn create_link(
         managers.guard.converge(cx, network, endpoint)?;
     }
 
-    let pause = endpoints::sandbox_setup::ops_before_configuration(cx, managers, network, endpoint, &ops);
+    let pause = sandbox_setup::ops_before_configuration(cx, managers, network, endpoint, &ops);
     let (first, rest) = ops.split_at(pause.unwrap_or(ops.len()));
     for attempt in 1.. {
         // The caller finds the failed operation by its position in the whole plan.
         let mut result = cx.kernel.apply(&netns, tag, first).map_err(|error| error.after_steps(total - ops.len()));
         if result.is_ok() && !rest.is_empty() {
-            endpoints::sandbox_setup::configure_sandbox(cx, managers, network, endpoint)?;
+            sandbox_setup::configure_sandbox(cx, managers, network, endpoint)?;
             result = cx.kernel.apply(&netns, tag, rest).map_err(|error| error.after_steps(total - rest.len()));
         }
         match result {

@@ -10,10 +10,9 @@ use model::{Endpoint, EndpointId, FindingCode, Name};
 use store::Txn;
 
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::interfaces::namespaces;
 use crate::schema::access;
-use crate::{Error, schema};
+use crate::{Error, findings, schema};
 
 fn key(endpoint: &EndpointId) -> String {
     format!("{}{endpoint}/", schema::EVICTED)

@@ -5,11 +5,11 @@ use model::Endpoint;
 use model::view::EndpointView;
 
 use crate::context::Context;
+use crate::endpoints::permission;
 use crate::endpoints::permission::Caller;
-use crate::endpoints::{permission, persist};
 use crate::managers::set::Managers;
 use crate::views::{lookup, objects};
-use crate::{Error, ObjectKind};
+use crate::{Error, ObjectKind, persist};
 
 /// Marks the local endpoints that `reference` names as ready or not, and returns them.
 pub(crate) fn set_ready(

@@ -6,10 +6,9 @@ use model::view::SandboxView;
 use model::{ErrorCode, Name, NameKind, NamespaceId, Sandbox, SandboxId, SandboxStatus};
 use store::Txn;
 
-use crate::addresses::kept;
+use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::permission::Caller;
 use crate::endpoints::{detach, driver_links, permission, target};
@@ -19,7 +18,7 @@ use crate::registry::phase::Phase;
 use crate::registry::reference;
 use crate::schema::access;
 use crate::views::objects;
-use crate::{Error, ObjectKind, schema};
+use crate::{Error, ObjectKind, schema, system};
 
 /// Detaches the endpoints of a sandbox that has exited, and deletes its record.
 pub(crate) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
@@ -30,7 +29,7 @@ pub(crate) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sand
 /// Removes a sandbox. Unless that `is_automatic`, the user may be about to recreate it.
 fn discard(cx: &Context, managers: &Managers, sandbox: &Sandbox, is_automatic: bool) -> Result<(), Error> {
     detach_all(cx, managers, sandbox)?;
-    kept::container_removed(cx, managers, sandbox.id.as_str(), is_automatic);
+    detach::container_removed(cx, managers, sandbox.id.as_str(), is_automatic);
 
     access::commit_to(&*cx.local, "remove container", &sandbox.name, schema::delete_sandbox(sandbox))?;
     cx.registry.lock().sandboxes.remove(&sandbox.id);

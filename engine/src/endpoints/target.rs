@@ -8,11 +8,9 @@ use model::request::Target;
 use model::{Attachment, EndpointId, ErrorCode, Sandbox, SandboxProcess};
 
 use crate::context::Context;
-use crate::docker::runtime_networks;
-use crate::endpoints::request;
-use crate::networks::in_use;
+use crate::registry::{in_use, runtime_networks};
 use crate::views::lookup;
-use crate::{Error, ObjectKind};
+use crate::{Error, ObjectKind, request};
 
 /// The errno for "no such process".
 const ESRCH: i32 = 3;

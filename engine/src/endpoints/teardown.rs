@@ -9,12 +9,13 @@ use model::{Endpoint, EndpointId, Name, Network};
 
 use crate::addresses::removal;
 use crate::context::Context;
-use crate::endpoints::{detach, driver_links, persist, sandbox};
+use crate::endpoints::{detach, driver_links};
+use crate::interfaces::sandbox;
 use crate::managers::dhcp::saved_leases;
 use crate::managers::set::Managers;
 use crate::records::intent::Subject;
 use crate::registry::FailedTeardown;
-use crate::{Error, schema};
+use crate::{Error, persist, schema};
 
 /// Removes an endpoint from the kernel, the store and IPAM.
 ///

@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 use model::Host;
 
-use crate::Error;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::schema::validate;
+use crate::{Error, system};
 
 /// The default VXLAN UDP port (RFC 7348). `-o vxlan_port` overrides it.
 pub(crate) const VXLAN_PORT: u16 = 4789;

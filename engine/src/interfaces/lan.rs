@@ -3,8 +3,8 @@
 use kernel::LanInterface;
 use model::{Driver, HostId, LinkName, MacAddr, MacvlanMode, Network};
 
-use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
+use crate::registry::addresses::excluded_addresses;
 
 /// Returns the interface through which this host reaches a network's LAN, or `None` if the network has no LAN.
 pub(crate) fn lan_interface(cx: &Context, network: &Network) -> Option<LanInterface> {

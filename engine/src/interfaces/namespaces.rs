@@ -9,7 +9,7 @@ use plan::ObservedLink;
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::guards;
+use crate::interfaces::guards;
 
 /// Returns the directory in which the daemon mounts its namespaces.
 fn namespace_dir(cx: &Context) -> PathBuf {

@@ -7,10 +7,10 @@ use kernel::KernelEvent;
 use model::Network;
 use plan::LinkInfo;
 
-use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
 use crate::interfaces::links;
 use crate::managers::{Manager, Repair};
+use crate::registry::addresses::excluded_addresses;
 
 pub(crate) struct BondManager;
 

@@ -10,17 +10,15 @@ use model::{Endpoint, FindingCode, Network};
 use plan::LinkPlan;
 use plan::port_filter::Role;
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
-use crate::endpoints::guards;
-use crate::interfaces::links;
+use crate::findings::AUTO_REPAIR_HINT;
 use crate::interfaces::links::ADDRESS_IN_USE;
+use crate::interfaces::protect::PortPlan;
+use crate::interfaces::{guards, links, protect};
 use crate::managers::Manager;
 use crate::managers::dns::Leases;
-use crate::port_filter::protect::PortPlan;
-use crate::port_filter::{Interface, PortId, Segment, protect};
+use crate::port_filter::{Interface, PortId, Segment};
+use crate::{Error, findings};
 
 /// How often to try while the endpoint's MAC address is in use, as it is by the DHCP client's departing interface.
 const UPLINK_ATTEMPTS: u32 = 100;

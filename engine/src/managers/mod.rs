@@ -22,6 +22,7 @@ pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod route_export;
 pub(crate) mod routes;
+pub(crate) mod sandbox_setup;
 pub(crate) mod set;
 pub(crate) mod stats;
 pub(crate) mod wireguard;
@@ -30,12 +31,11 @@ use std::sync::Arc;
 
 use kernel::KernelEvent;
 use model::view::{EndpointView, Finding, NetworkView};
-use model::{Endpoint, EndpointId, Network, NetworkId};
+use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
 
 use crate::Error;
-use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::registry::Registry;
 use crate::registry::change::Change;
 
@@ -181,3 +181,8 @@ pub(crate) trait Manager: Send + Sync {
     /// Fills in this manager's fields of an endpoint's view. Runs under the registry lock.
     fn describe_endpoint(&self, _view: &mut EndpointView) {}
 }
+
+/// Returns the store prefix that a manager wants watched on the given host, if any.
+///
+/// It is called without a network for a cluster-wide prefix, and once for each network that the host uses.
+pub(crate) type Subscription = fn(&HostId, Option<&Network>) -> Option<String>;

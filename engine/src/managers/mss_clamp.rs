@@ -11,13 +11,12 @@ use model::{Endpoint, EndpointId, Network};
 use parking_lot::Mutex;
 use plan::nft::{Element, mss_clamp};
 
-use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox::{EgressLink, SandboxLinks};
-use crate::endpoints::{persist, sandbox};
-use crate::interfaces::namespaces;
+use crate::interfaces::sandbox::{EgressLink, SandboxLinks};
+use crate::interfaces::{namespaces, sandbox};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::nftables::Owner;
+use crate::{Error, persist};
 
 /// Owns the table, which exists while a Docker container is on an overlay with egress.
 #[derive(Default)]

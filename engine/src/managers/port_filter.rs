@@ -9,16 +9,15 @@ use std::time::{Duration, Instant};
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Problem, Subject};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
-use crate::endpoints::guards;
+use crate::findings::AUTO_REPAIR_HINT;
+use crate::interfaces::protect::PortPlan;
+use crate::interfaces::{guards, protect};
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
-use crate::port_filter::protect::PortPlan;
-use crate::port_filter::{PortId, Segment, protect};
+use crate::port_filter::{PortId, Segment};
 use crate::registry::Registry;
+use crate::{Error, findings};
 
 /// The intervals at which flow tables are trimmed, normally and while a port has many new flows.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,12 +9,10 @@ use model::{EndpointId, ErrorCode, Network, NetworkId, NetworkSpec, Resolved};
 use plan::LinkPlan;
 
 use crate::addresses::allocate;
+use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
-use crate::endpoints::guards;
-use crate::endpoints::request::EndpointRequest;
-use crate::interfaces::lan;
+use crate::interfaces::{guards, lan};
 use crate::managers::dhcp::acquire::Discovery;
 use crate::managers::dhcp::{acquire, subnet};
 use crate::managers::host_access;
@@ -26,7 +24,8 @@ use crate::networks::{bridge_vlan, default_subnet, dismantle, draft, inspect, lo
 use crate::records::intent::{Intent, Subject};
 use crate::registry::phase::Phase;
 use crate::registry::{Registry, reference};
-use crate::{Error, addresses, schema};
+use crate::request::EndpointRequest;
+use crate::{Error, addresses, schema, system};
 
 /// The maximum number of retries after a write conflict on the shared store.
 const MAX_RETRIES: u32 = 64;

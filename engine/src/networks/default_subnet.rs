@@ -6,11 +6,11 @@ use ipnet::IpNet;
 use model::{ErrorCode, LinkName, NetworkSpec, Parent, Resolved, Subnet, join_hint, option};
 
 use crate::Error;
-use crate::addresses::state::pools::PendingPool;
 use crate::context::Context;
-use crate::docker::runtime_networks::DOCKER_IPAM_LABEL;
 use crate::interfaces::host_ip;
 use crate::networks::{auto_parent, inspect, mistakes};
+use crate::registry::addresses::pools::PendingPool;
+use crate::registry::runtime_networks::DOCKER_IPAM_LABEL;
 
 /// Resolves the options of `spec`, if it describes a network on a LAN that does not use DHCP.
 fn on_lan(spec: &NetworkSpec) -> Option<Resolved> {

@@ -1,15 +1,16 @@
 //! Removes the records and interfaces of a network. Every step can be retried.
 
+use kernel::Netns;
 use model::{Network, ProvisionedLink};
 use plan::LinkTag;
 
-use crate::addresses::state::excluded_addresses;
 use crate::addresses::{claims, hints};
 use crate::context::Context;
 use crate::interfaces::links;
 use crate::managers::set::Managers;
 use crate::networks::{bridge_vlan, local_parent};
 use crate::records::intent::Subject;
+use crate::registry::addresses::excluded_addresses;
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -100,6 +101,15 @@ fn remove_parent_links(cx: &Context, parents: &[ProvisionedLink]) -> Result<(), 
         bridge_vlan::leave(cx, link)?;
     }
     Ok(())
+}
+
+/// Removes the host-access interface of a network that stayed with the cluster, or was merged into another.
+pub(crate) fn remove_host_access_link(cx: &Context, network: &Network) -> Result<(), Error> {
+    let tag = plan::host_access_tag(&network.id);
+    let name = plan::host_access_name(&network.id);
+    let observed = cx.kernel.observe(&Netns::Host, Some(&[tag])).map_err(Error::kernel("inspect", &name))?;
+    // Another host chose the network's ID, and thus the tag.
+    if observed.iter().any(|link| link.info.name == name) { links::remove_host_link(cx, tag, &name) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -11,15 +11,15 @@ use model::{
 use plan::parent;
 use plan::parent::Tenant;
 
-use crate::Error;
-use crate::addresses::state::address_space::NetworkPlacement;
-use crate::addresses::state::{address_space, pools};
-use crate::context::system;
+use crate::networks::mistakes;
 use crate::networks::mistakes::ParentFacts;
-use crate::networks::{mistakes, origin};
 use crate::records::Records;
+use crate::registry::addresses::address_space::NetworkPlacement;
+use crate::registry::addresses::{address_space, pools};
 use crate::registry::phase::Phase;
 use crate::registry::{Registry, reference};
+use crate::schema::origin;
+use crate::{Error, system};
 
 /// A network that exists in the registry, but not yet in the store or the kernel.
 pub(crate) struct Draft {

@@ -12,9 +12,9 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::host_access::{consent, link};
 use crate::managers::set::Managers;
-use crate::networks::{origin, parent};
+use crate::networks::parent;
 use crate::registry::Registry;
-use crate::schema::access;
+use crate::schema::{access, origin};
 
 /// Prepares a cluster network for a local endpoint: validates it on first use, and creates its parent if necessary.
 pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {

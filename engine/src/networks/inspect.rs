@@ -8,14 +8,14 @@ use model::{ErrorCode, LinkName, Network, NetworkId, NetworkSpec, Parent, Provis
 use plan::parent::HostLinks;
 use plan::{LinkInfo, ObservedKind, parent};
 
-use crate::Error;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::managers::host_access::lan_sources;
 use crate::managers::overlay_access::participation;
 use crate::networks::draft::HostFacts;
 use crate::networks::mistakes;
 use crate::networks::mistakes::ParentFacts;
+use crate::{Error, system};
 
 /// The default MTU of a dummy interface, in bytes (net/ethernet/eth.c, `ether_setup`).
 const DUMMY_MTU: u32 = 1500;

@@ -7,11 +7,11 @@ use model::{Network, NetworkId, Parent};
 use serde::{Deserialize, Serialize};
 use store::{Store, Txn};
 
-use crate::addresses::state::address_space;
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::networks::{auto_parent, inspect};
 use crate::registry::Registry;
+use crate::registry::addresses::address_space;
 use crate::schema::access;
 use crate::{Error, schema};
 

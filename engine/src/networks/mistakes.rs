@@ -11,8 +11,8 @@ use plan::{LinkInfo, ObservedKind};
 
 use crate::Error;
 use crate::context::Context;
-use crate::docker::runtime_networks;
 use crate::managers::probe::conflicts;
+use crate::registry::runtime_networks;
 
 /// The observed state of a network's parent interface.
 #[derive(Default)]

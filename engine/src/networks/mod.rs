@@ -19,13 +19,12 @@ pub(crate) mod define;
 pub(crate) mod dismantle;
 mod draft;
 pub(crate) mod first_use;
-pub(crate) mod in_use;
 pub(crate) mod inspect;
 pub(crate) mod late_parent;
 pub(crate) mod local_parent;
 pub(crate) mod mistakes;
-pub(crate) mod origin;
 pub(crate) mod parent;
+pub(crate) mod podman;
 pub(crate) mod remove;
 #[cfg(test)]
 mod tests;

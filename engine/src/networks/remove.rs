@@ -3,17 +3,15 @@
 use model::view::{NetworkView, Pruned};
 use model::{ErrorCode, Network};
 
-use crate::cluster::records::obsolete;
+use crate::addresses::obsolete;
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::docker::runtime_networks;
-use crate::endpoints::podman;
 use crate::managers::set::Managers;
-use crate::networks::{dismantle, in_use, parent};
+use crate::networks::{dismantle, parent, podman};
 use crate::records::intent::{Intent, Subject};
-use crate::registry::Registry;
 use crate::registry::phase::Phase;
+use crate::registry::{Registry, in_use, runtime_networks};
 use crate::views::objects;
 use crate::{Error, schema};
 

@@ -9,7 +9,7 @@ use model::{FindingCode, LinkName, Problem};
 use parking_lot::Mutex;
 use plan::nft::{Element, Observed, Table};
 
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::findings::AUTO_REPAIR_HINT;
 
 /// Maximum consecutive attempts to restore accept rules before leaving them to the next audit.
 const MAX_RESTORE_ATTEMPTS: u32 = 5;

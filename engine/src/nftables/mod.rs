@@ -14,7 +14,7 @@ use model::{EndpointId, NamespaceId, NetworkId, Problem, Subject};
 use parking_lot::Mutex;
 use plan::nft::{Element, Table};
 
-use crate::diagnosis::repairs::RepairLog;
+use crate::findings::repairs::RepairLog;
 use crate::nftables::declared::{Declared, Slot};
 use crate::nftables::store::StoreFirewall;
 

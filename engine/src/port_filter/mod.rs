@@ -7,7 +7,6 @@
 //! [`PortFilters::take_over`], so a restart and an upgrade are the same thing, and neither loses a packet.
 
 mod port_entries;
-pub(crate) mod protect;
 mod state;
 
 use std::collections::BTreeSet;

@@ -4,20 +4,18 @@ use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, LinkName, Network, Subject};
 
-use crate::Error;
-use crate::addresses::{claim_audit, kept};
-use crate::cluster::records::obsolete;
+use crate::addresses::{kept, obsolete};
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::diagnosis::findings;
 use crate::docker::{binding, dhcp_ipam, handoff_link, pending_pools, remove_network, session};
-use crate::endpoints::{detach, evicted, run_sandboxes};
+use crate::endpoints::{detach, evicted, orphans, run_sandboxes};
+use crate::integrity::cleanup;
 use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
 use crate::networks::dismantle;
-use crate::reconcile::{intents, orphans, repair};
-use crate::records::integrity::cleanup;
+use crate::reconcile::{claim_audit, intents, repair};
 use crate::registry::Registry;
+use crate::{Error, findings};
 
 /// The number of healthy networks with local endpoints that one periodic audit inspects.
 const NETWORKS_PER_AUDIT: usize = 64;

@@ -6,14 +6,13 @@
 //! operations that a crash interrupted ([`intents`]). [`audit`] removes what is no longer used, also for
 //! `trunkline gc`.
 //!
-//! Containers keep running when the store is lost. [`orphans`] tracks their interfaces, and [`restored`] adopts them
-//! after a restore.
+//! [`claim_audit`] finds claims that are missing or orphaned. Containers keep running when the store is lost, and
+//! [`restored`] adopts them after a restore.
 
 pub(crate) mod audit;
-pub(crate) mod drift;
+pub(crate) mod claim_audit;
 pub(crate) mod intents;
-pub(crate) mod orphaned_links;
-pub(crate) mod orphans;
+pub(crate) mod merged_networks;
 pub(crate) mod recover;
 pub(crate) mod repair;
 pub(crate) mod restored;

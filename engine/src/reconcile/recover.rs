@@ -8,13 +8,12 @@ use model::Sandbox;
 use crate::Error;
 use crate::addresses::claims;
 use crate::context::Context;
-use crate::diagnosis::test_link;
 use crate::docker::pending_pools;
-use crate::endpoints::run_sandboxes;
-use crate::interfaces::namespaces;
+use crate::endpoints::{orphans, run_sandboxes};
+use crate::interfaces::{namespaces, test_link};
 use crate::managers::set::Managers;
 use crate::networks::late_parent;
-use crate::reconcile::{audit, intents, orphans, repair, restored};
+use crate::reconcile::{audit, intents, repair, restored};
 
 pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
     let registry = cx.registry.lock();

@@ -5,24 +5,23 @@ use ledger::Keep;
 use model::{Endpoint, EndpointId, FindingCode, Network, Problem, ProvisionedLink, Subject};
 use plan::{LinkPlan, ObservedLink};
 
-use crate::cluster::merge::switch;
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::diagnosis::findings;
 use crate::docker::{handoff_link, recreate_link};
-use crate::endpoints::{detach, persist, request, sandbox_setup};
-use crate::interfaces::{links, namespaces};
+use crate::endpoints::{detach, orphans};
+use crate::interfaces::drift::Drift;
+use crate::interfaces::{drift, links, namespaces};
 use crate::managers::set::Managers;
-use crate::managers::{overlay, routes};
+use crate::managers::{overlay, routes, sandbox_setup};
 use crate::networks::update::rollout;
 use crate::networks::{bridge_vlan, local_parent, parent};
 use crate::nftables::Owner;
 use crate::port_filter::Readiness;
-use crate::reconcile::drift::Drift;
-use crate::reconcile::{drift, orphans};
+use crate::reconcile::merged_networks;
 use crate::registry::Registry;
-use crate::{Error, endpoints};
+use crate::registry::host_gateway::{self, HostGateway};
+use crate::{Error, endpoints, findings, persist, request};
 
 const NETWORK: HealthEvents = HealthEvents { degraded: EventKind::NETWORK_DEGRADED, ready: EventKind::NETWORK_READY };
 const ENDPOINT: HealthEvents =
@@ -44,7 +43,7 @@ pub(crate) fn reconcile_all(cx: &Context, managers: &Managers) {
 pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl FnOnce(&Registry) -> Vec<Network>) {
     // Without the store and without a cached snapshot, the policies are unknown rather than absent.
     let knows_policies = !cx.registry.lock().sync.first_pending();
-    if let Err(error) = switch::remove_old_interfaces(cx) {
+    if let Err(error) = merged_networks::remove_old_interfaces(cx) {
         tracing::error!(%error, "failed to replace the interfaces of a merged network; will retry");
     }
     orphans::refresh_unknown_links(cx);
@@ -366,6 +365,18 @@ fn repair_parents(cx: &Context) {
 pub(super) fn reconcile_host(cx: &Context, managers: &Managers) {
     repair_parents(cx);
     managers.host_access.repair_links(cx);
+}
+
+/// Records Docker's settings, and applies a change to the running containers.
+pub(crate) fn set_host_gateway(cx: &Context, managers: &Managers, gateway: &HostGateway) {
+    let previous = std::mem::replace(&mut cx.registry.lock().runtimes.host_gateway, gateway.clone());
+    if previous == *gateway {
+        return;
+    }
+
+    for network in ready_networks(cx).iter().filter(|network| host_gateway::leads_to_host(network)) {
+        reconcile_network(cx, managers, network);
+    }
 }
 
 #[cfg(test)]

@@ -13,14 +13,13 @@ use model::{Endpoint, EndpointId, HostId, Network};
 use plan::LinkTag;
 use store::Txn;
 
-use crate::addresses::claim_record;
 use crate::context::Context;
-use crate::endpoints::{detach, persist};
+use crate::endpoints::detach;
 use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
 use crate::registry::networks;
-use crate::schema::{access, host_addresses, validate};
-use crate::{Error, schema};
+use crate::schema::{access, claim_record, host_addresses, validate};
+use crate::{Error, persist, schema};
 
 /// The name of the copy in the runtime directory. It has the format of [`store::transfer`].
 pub const STORE_COPY: &str = "store-copy.jsonl";

@@ -5,10 +5,7 @@ use model::request::{CheckRequest, CollectRequest};
 use model::view::{Collected, Finding, NetworkCheck};
 use model::{Endpoint, EndpointId, FindingCode, Network, NetworkSpec, Parent, Subject};
 
-use crate::addresses::state::pools;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::docker::runtime_networks;
 use crate::endpoints::{detach, target};
 use crate::interfaces::namespaces;
 use crate::managers::overlay::endpoint_links;
@@ -16,9 +13,10 @@ use crate::managers::set::Managers;
 use crate::networks::define::Action;
 use crate::networks::{create, define, local_parent};
 use crate::reconcile::repair;
-use crate::registry::reference;
+use crate::registry::addresses::pools;
+use crate::registry::{reference, runtime_networks};
 use crate::views::objects;
-use crate::{Error, ObjectKind};
+use crate::{Error, ObjectKind, findings};
 
 /// Compares a network, and optionally one of its endpoints, with the kernel.
 pub(crate) fn check_network(

@@ -8,11 +8,12 @@ use model::{Network, Stage};
 
 use crate::context::Context;
 use crate::docker::{handoff_link, recreate_link};
-use crate::endpoints::{persist, run_sandboxes};
+use crate::endpoints::run_sandboxes;
 use crate::interfaces::{host_ip, links};
 use crate::managers::Repair;
 use crate::managers::set::Managers;
 use crate::nftables::Owner;
+use crate::persist;
 use crate::reconcile::{audit, recover, repair};
 use crate::registry::Registry;
 

@@ -1,14 +1,9 @@
-//! Selects, converts and exports the records that can be moved to another store.
-
-use std::io::Write;
+//! Selects and converts the records that can be moved to another store.
 
 use model::{HostId, Network};
 use store::{Entry, Store};
 
-use crate::addresses::{claim_record, hint_record, ownership};
-use crate::cluster::epoch::epoch_keys;
-use crate::context::Context;
-use crate::schema::rewrite;
+use crate::schema::{claim_record, hint_record, ownership, rewrite};
 use crate::{Error, schema};
 
 /// Returns whether `key` names a persistent, cluster-wide record.
@@ -71,17 +66,6 @@ pub(crate) fn to_cluster_layout(entries: &mut [Entry], local_host: &HostId) {
         }
         entry.value = rewrite::rewritten(&entry.value, &network);
     }
-}
-
-/// Writes all shared records in the format of [`store::transfer::export`] and returns their count.
-pub(crate) fn export(cx: &Context, to: impl Write) -> Result<usize, Error> {
-    let failed = Error::store("export", "the store");
-    epoch_keys::check_store_format(&*cx.store).map_err(&failed)?;
-
-    let (mut entries, _) = cx.store.list("").map_err(&failed)?;
-    entries.retain(|entry| is_shared_record(&entry.key));
-    cx.records.prepare_export(&mut entries);
-    store::transfer::write(entries.into_iter(), to).map_err(&failed)
 }
 
 #[cfg(test)]

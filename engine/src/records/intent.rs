@@ -17,8 +17,7 @@ use model::{Endpoint, EndpointId, Network, NetworkId, ProvisionedLink, Sandbox, 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::context::system;
-use crate::{Error, schema};
+use crate::{Error, schema, system};
 
 /// Directory mode that keeps command lines readable only by root, regardless of the umask.
 const PRIVATE_MODE: u32 = 0o700;

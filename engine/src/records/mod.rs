@@ -8,14 +8,12 @@
 //! | cluster | after the shared store's commit | after the local copy's commit |
 //! | cluster during an outage | immediately, but only those that this host holds | after the local copy's commit |
 //!
-//! [`local`] implements it for a single host, and [`crate::cluster::records`] for a cluster. [`load`] reads the
-//! embedded store at startup, [`intent`] makes operations recoverable after a crash, and [`integrity`] keeps invalid
-//! records out. [`crate::schema`] defines the keys and values.
+//! [`local`] implements it for a single host, and [`crate::cluster::records`] for a cluster. [`intent`] makes
+//! operations recoverable after a crash. [`crate::schema`] defines the keys and values, and [`crate::integrity`] keeps
+//! invalid records out.
 
 pub(crate) mod export;
-pub(crate) mod integrity;
 pub(crate) mod intent;
-pub(crate) mod load;
 pub(crate) mod local;
 
 use std::borrow::Cow;
@@ -25,9 +23,8 @@ use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, Timestamp, Vni};
 use store::{Entry, Pending, Store};
 
-use crate::Error;
-use crate::context::system;
 use crate::error::outage::Outage;
+use crate::{Error, system};
 
 /// Detaches an endpoint whose lock the caller holds.
 pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::{EndpointId, HostId, NetworkId};
 use parking_lot::{Condvar, Mutex};
 
-use crate::cluster::sync::watch_scope::WatchSet;
+use crate::registry::watch_set::WatchSet;
 
 /// Number of changes that a subscriber may fall behind before it must start over. Managers never miss a change.
 const MAX_LAG: usize = 4096;

@@ -2,19 +2,35 @@
 //!
 //! Nothing here performs I/O. Never hold the registry lock across a call to the kernel or the store.
 //!
-//! This folder has the networks, the endpoints and the feed of their changes ([`change`]). Start with [`Registry`]. A
-//! field that belongs to one topic is defined in that topic's folder, as in [`crate::addresses::state`], and the same
-//! rules apply to it.
+//! Start with [`Registry`]. Each of its fields is defined in this folder, even if only one topic writes it, and
+//! [`change`] is the feed of their changes. Files such as [`trust`] and [`in_use`] answer questions about that state.
 
+pub(crate) mod addresses;
+pub(crate) mod announced;
 pub(crate) mod change;
 pub(crate) mod endpoints;
+pub(crate) mod hint_index;
+pub(crate) mod host_gateway;
+pub(crate) mod host_state;
+pub(crate) mod in_use;
 pub(crate) mod index;
+pub(crate) mod lineage;
+pub(crate) mod liveness;
 pub(crate) mod mirror;
 pub(crate) mod networks;
+pub(crate) mod orphaned_links;
+pub(crate) mod pending_updates;
 pub(crate) mod phase;
+pub(crate) mod quarantine;
 pub(crate) mod reference;
 mod remote;
+pub(crate) mod runtime_networks;
+pub(crate) mod runtimes;
 mod sandboxes;
+pub(crate) mod sweep;
+pub(crate) mod sync_state;
+pub(crate) mod trust;
+pub(crate) mod watch_set;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,32 +40,28 @@ use std::time::Instant;
 use ledger::{Effect, Input, Leases, Ledger, Place};
 use model::{Endpoint, EndpointId, Host, HostId, LinkName, Network, NetworkId, Parent, ProvisionedLink, Sandbox, Vni};
 
-use crate::addresses::hints::Hints;
-use crate::addresses::slots;
-use crate::addresses::state::allocator::Addresses;
-use crate::addresses::state::contention::Contention;
-use crate::addresses::state::overlay_hosts::OverlayHosts;
-use crate::addresses::state::pools;
-use crate::cluster::hosts::host_state::HostState;
-use crate::cluster::hosts::liveness::Lease;
-use crate::cluster::outage::announced::AnnouncedEndpoints;
-use crate::cluster::sync::progress::SyncState;
-use crate::cluster::sync::sweep::SweepSchedule;
-use crate::cluster::sync::trust;
-use crate::context::system;
-use crate::context::this_host::ThisHost;
-use crate::docker::runtimes::RuntimeObjects;
-use crate::networks::update::pending_updates::PendingUpdates;
-use crate::reconcile::orphaned_links::OrphanedLinks;
-use crate::records::integrity::quarantine::Quarantine;
+use crate::registry::addresses::allocator::Addresses;
+use crate::registry::addresses::contention::Contention;
+use crate::registry::addresses::overlay_hosts::OverlayHosts;
+use crate::registry::addresses::pools;
+use crate::registry::announced::AnnouncedEndpoints;
 use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::endpoints::LocalEndpoints;
+use crate::registry::hint_index::Hints;
+use crate::registry::host_state::HostState;
 use crate::registry::index::Key;
+use crate::registry::liveness::Lease;
 use crate::registry::networks::KnownNetworks;
+use crate::registry::orphaned_links::OrphanedLinks;
+use crate::registry::pending_updates::PendingUpdates;
 use crate::registry::phase::Phase;
+use crate::registry::quarantine::Quarantine;
 use crate::registry::remote::RemoteEndpoints;
+use crate::registry::runtimes::RuntimeObjects;
 use crate::registry::sandboxes::Sandboxes;
-use crate::{Error, ObjectKind, schema};
+use crate::registry::sweep::SweepSchedule;
+use crate::registry::sync_state::SyncState;
+use crate::{Error, ObjectKind, schema, system};
 
 /// The arguments with which to repeat the teardown of an endpoint.
 #[derive(Debug, Clone)]
@@ -106,9 +118,9 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Creates an empty registry that publishes to `changes` and does not allocate the addresses of `services`.
-    pub(crate) fn new(host: &ThisHost, services: Vec<(IpAddr, String)>, changes: &Arc<ChangeFeed>) -> Self {
+    pub(crate) fn new(this_host: (HostId, String), services: Vec<(IpAddr, String)>, changes: &Arc<ChangeFeed>) -> Self {
         Self {
-            this_host: Some((host.id.clone(), host.name.clone())),
+            this_host: Some(this_host),
             endpoints: LocalEndpoints::new(Arc::clone(changes)),
             remote: RemoteEndpoints::new(Arc::clone(changes)),
             announced: AnnouncedEndpoints::new(Arc::clone(changes)),
@@ -215,7 +227,7 @@ impl Registry {
         if let Some(parent) = self.local_parents.get(&network.id) {
             network.parent = parent.name().cloned();
         }
-        slots::requeue_remembered(self, &network);
+        lineage::requeue_remembered(self, &network);
         self.networks.insert(network, phase);
         self.refresh_exclusions();
         Ok(())

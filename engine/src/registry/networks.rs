@@ -6,7 +6,7 @@ use ipam::AddressSpace;
 use model::{Name, Network, NetworkId, Problem};
 
 use crate::Error;
-use crate::addresses::state::pools;
+use crate::registry::addresses::pools;
 use crate::registry::phase::Phase;
 use crate::schema::validate;
 

@@ -5,8 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store::{Commit, Entry, Store, Txn};
 
-use crate::addresses::ownership;
-use crate::schema::{rewrite, validate};
+use crate::schema::{ownership, rewrite, validate};
 use crate::{Error, schema};
 
 /// Commits `txn`. The error reads "failed to `operation` `object`".

@@ -7,7 +7,7 @@ use model::{HostId, Network, NetworkId};
 use serde::{Deserialize, Serialize};
 use store::{Entry, Txn};
 
-use crate::addresses::claim_record::Claim;
+use crate::schema::claim_record::Claim;
 use crate::{Error, schema};
 
 /// The stored addresses of one host's host-access interface.

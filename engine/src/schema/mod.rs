@@ -5,7 +5,7 @@
 //! - `network/<nid>/` and `endpoint/<nid>/<eid>/` follow libnetwork's layout.
 //! - `network-name/<name>/`, `endpoint-name/<nid>/<name>/`, `claim/<subnet>/<address>/` and `vni/<vni>/` enforce
 //!   uniqueness, because they are created only if absent.
-//! - `endpoint-mac/<nid>/<mac>/` does the same for some MAC addresses. See [`crate::addresses::ownership`].
+//! - `endpoint-mac/<nid>/<mac>/` does the same for some MAC addresses. See [`crate::schema::ownership`].
 //! - `address-space/` is rewritten with each new network, so that hosts cannot race to create overlapping subnets.
 //! - `host-access/<nid>/<hid>/` holds a host's host-access addresses.
 //! - `sticky/<nid>/<address>/` holds the addresses of a removed endpoint.
@@ -34,9 +34,15 @@
 //! | The shared store's copy | `cache/`, `cache-revision/`, `cache-complete/`, `known-epoch/`, `policy-fallback/` |
 
 pub(crate) mod access;
+pub(crate) mod claim_record;
+pub(crate) mod gossip_record;
+pub(crate) mod hint_record;
 pub(crate) mod host_addresses;
 pub(crate) mod keys;
+pub(crate) mod merged;
 pub(crate) mod network;
+pub(crate) mod origin;
+pub(crate) mod ownership;
 pub(crate) mod rewrite;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -54,8 +60,7 @@ use serde::{Deserialize, Serialize};
 use store::{Entry, LeaseId, Store, Txn};
 
 use crate::Error;
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{claim_record, ownership};
+use crate::schema::claim_record::Claim;
 
 pub(crate) const NETWORK_HOLDS: &str = "network-hold/";
 /// Prefix of the cached snapshot of the shared store, in the local store.
@@ -353,3 +358,6 @@ pub(crate) fn list<T: DeserializeOwned>(store: &dyn Store, prefix: &str) -> Resu
     let (entries, _) = store.list(prefix).map_err(Error::store("list", prefix))?;
     entries.into_iter().map(|entry| read(&entry.key, &entry.value)).collect()
 }
+
+/// Maximum number of operations in a transaction on the shared store, before the epoch's own are added.
+pub(crate) const MAX_SHARED_OPERATIONS: usize = store::MAX_OPERATIONS - 4;

@@ -11,12 +11,12 @@ use store::Txn;
 
 use crate::config::EngineConfig;
 use crate::context::Context;
-use crate::context::system::entropy;
-use crate::endpoints::request::EndpointRequest;
 use crate::networks::create::draft_network;
 use crate::registry::phase::Phase;
+use crate::request::EndpointRequest;
 use crate::schema;
 use crate::start::wire;
+use crate::system::entropy;
 
 pub(crate) struct TestContext {
     pub(crate) cx: Arc<Context>,

@@ -7,11 +7,11 @@ use model::view::{Finding, HostState as HostStatus, HostView};
 use model::{FindingCode, HostId, Problem, Subject};
 
 use crate::Error;
-use crate::cluster::hosts::host_state::HostState;
-use crate::cluster::hosts::liveness::Liveness;
 use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::registry::Registry;
+use crate::registry::host_state::HostState;
+use crate::registry::liveness::Liveness;
 use crate::schema::access;
 
 /// Time after a host loses its lease before its absence is reported as a problem.

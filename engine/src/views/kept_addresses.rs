@@ -7,8 +7,7 @@ use ledger::{Rank, State, Tenancy};
 use model::Network;
 use model::view::{KeptAddress, KeptFor};
 
-use crate::addresses::choice;
-use crate::registry::Registry;
+use crate::registry::{Registry, lineage};
 use crate::schema;
 
 /// Returns this host's unused addresses on `network`, and those of the hosts that are down and cannot report them.
@@ -47,7 +46,7 @@ pub(super) fn kept_addresses(registry: &Registry, network: &Network) -> Vec<Kept
 /// Returns the unused addresses on `network` whose containers were removed from this host, and may return.
 pub(super) fn remembered_addresses(registry: &Registry, network: &Network) -> Vec<KeptAddress> {
     let mut all = Vec::new();
-    for id in choice::lineage(registry, network) {
+    for id in lineage::networks(registry, network) {
         for (slot, tenancy) in registry.ledger().tenancies(&id) {
             let address = slot.place.address;
             let is_awaited = tenancy.rank() == Rank::Removed && !tenancy.is_hint() && slot.owner() == Some(tenancy);

@@ -7,13 +7,11 @@ use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, Su
 use model::{Container, Endpoint, EndpointId, EndpointRoute, Network, Problem, Resolver, Sandbox, Stage};
 
 use crate::context::Context;
-use crate::endpoints::sandbox;
-use crate::interfaces::links;
+use crate::interfaces::{links, sandbox};
 use crate::managers::host_access::lan_sources;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
-use crate::networks::in_use;
-use crate::registry::Registry;
+use crate::registry::{Registry, in_use};
 use crate::views::kept_addresses;
 use crate::{Error, ObjectKind};
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use super::layers;
 use crate::error::Error;
 
 /// Words that are restricted, each with the modules that may contain it.
@@ -17,7 +18,7 @@ const RESTRICTED: [(&str, &[&str]); 4] = [
 ];
 
 /// The source of each module by its path (`registry::phase`), without tests and comments.
-type Sources = BTreeMap<String, String>;
+pub(super) type Sources = BTreeMap<String, String>;
 
 /// Returns a message for each rule that the code in `directory` violates.
 pub(super) fn check(directory: &Path) -> Result<Vec<String>, Error> {
@@ -45,7 +46,7 @@ fn read(directory: &Path, parent: &str, sources: &mut Sources) -> Result<(), Err
 }
 
 fn violations(sources: &Sources) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = layers::violations(sources);
     for (module, code) in sources {
         for (word, allowed) in RESTRICTED {
             let is_allowed = allowed.iter().any(|outer| format!("{module}::").starts_with(&format!("{outer}::")));
@@ -89,6 +90,11 @@ mod tests {
 
     fn check(files: &[(&str, &str)]) -> Vec<String> {
         violations(&files.iter().map(|(module, code)| ((*module).to_owned(), (*code).to_owned())).collect())
+    }
+
+    #[test]
+    fn layers_are_enforced() {
+        assert_eq!(check(&[("registry", "use crate::cluster::sync;")]).len(), 1);
     }
 
     #[test]

@@ -7,13 +7,12 @@ use model::{Endpoint, HostId, NetworkId};
 use store::{Change, Entry, Error};
 
 use super::{Review, Verdict, parse};
-use crate::addresses::claim_record;
-use crate::addresses::claim_record::Claim;
 use crate::cluster::epoch::epoch_keys;
 use crate::cluster::epoch::epoch_keys::{CURRENT, Epoch};
 use crate::schema;
+use crate::schema::claim_record::Claim;
 use crate::schema::host_addresses::HostAccessRecord;
-use crate::schema::{host_addresses, keys};
+use crate::schema::{claim_record, host_addresses, keys};
 
 /// How many of a client's records may have one address. An obsolete record can briefly coexist with its successor.
 const MAX_USERS: usize = 2;

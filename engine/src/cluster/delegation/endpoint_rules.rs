@@ -6,11 +6,10 @@ use model::{Endpoint, EndpointId, MacAddr, Network};
 use store::Error;
 
 use super::{ON_MEMBER, Review, Verdict, cannot, parse};
-use crate::addresses::ownership;
-use crate::addresses::state::overlay_hosts;
 use crate::cluster::epoch::epoch_keys::LAST_WRITE;
-use crate::records::integrity::validity;
-use crate::schema::{self, host_addresses, keys};
+use crate::integrity::validity;
+use crate::registry::addresses::overlay_hosts;
+use crate::schema::{self, host_addresses, keys, ownership};
 
 impl Review<'_> {
     /// Makes the transaction reserve the name and the MAC address of each endpoint that it writes.

@@ -5,9 +5,8 @@ use model::{HostId, Network};
 use store::{Change, Error};
 
 use super::{Review, Verdict, parse};
-use crate::addresses::claim_record::Claim;
-use crate::addresses::hint_record;
-use crate::schema::{self, keys};
+use crate::schema::claim_record::Claim;
+use crate::schema::{self, hint_record, keys};
 
 impl Review<'_> {
     /// Removes the changes to hints that the client may not make, because they must not fail a detach or a join.

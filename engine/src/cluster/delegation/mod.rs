@@ -20,10 +20,9 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use store::{Change, Commit, Condition, Entry, Error, Store, Txn};
 
-use crate::addresses::{hint_record, ownership};
 use crate::cluster::epoch::epoch_keys::{self, CURRENT, Epoch, LAST_WRITE, OPEN};
-use crate::records::integrity::validity;
-use crate::schema::{self, keys};
+use crate::integrity::validity;
+use crate::schema::{self, hint_record, keys, ownership};
 
 /// Maximum number of reviews while other hosts change the records that they read.
 const MAX_ATTEMPTS: usize = 16;

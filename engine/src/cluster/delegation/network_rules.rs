@@ -6,8 +6,8 @@ use store::Error;
 
 use super::{Review, Verdict, parse};
 use crate::cluster::epoch::epoch_keys::LAST_WRITE;
-use crate::docker::runtime_networks;
-use crate::docker::runtime_networks::AUTO_REMOVE_LABEL;
+use crate::registry::runtime_networks::AUTO_REMOVE_LABEL;
+use crate::registry::{runtime_networks, runtimes};
 use crate::schema::{self, keys, validate};
 
 impl Review<'_> {
@@ -159,7 +159,7 @@ impl Review<'_> {
     /// Returns whether no other host relies on the network's name. Docker's stopped containers return by its ID.
     fn may_rename(&mut self, network: &Network) -> Verdict {
         let docker_id = network.labels.get(&model::Runtime::Docker.network_label());
-        let is_unnamed = docker_id.is_some_and(|id| runtime_networks::generated_name(id) == network.name.as_str());
+        let is_unnamed = docker_id.is_some_and(|id| runtimes::generated_name(id) == network.name.as_str());
         Ok(!self.has_other_endpoints(&network.id)? && (is_unnamed || !self.has_other_holds(&network.id)?))
     }
 

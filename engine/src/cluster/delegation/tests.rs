@@ -5,9 +5,10 @@ use parking_lot::Mutex;
 use store::Layer;
 
 use super::*;
-use crate::addresses::claim_record;
-use crate::addresses::claim_record::Claim;
-use crate::docker::runtime_networks::{AUTO_REMOVE_LABEL, Binding};
+use crate::registry::runtime_networks::AUTO_REMOVE_LABEL;
+use crate::registry::runtimes::Binding;
+use crate::schema::claim_record;
+use crate::schema::claim_record::Claim;
 use crate::schema::network::network_json;
 use crate::testing::test_context::TestContext;
 
@@ -230,7 +231,7 @@ fn subnet_that_a_client_has_learned_is_marked_and_stays_out_of_policies() {
     assert!(cluster.allows(&replace(&cluster.network, |network| network.subnets.insert(0, learned))));
 
     let stored = schema::access::stored_networks(&*cluster.store).unwrap();
-    let accepted = crate::cluster::sync::trust::accepted_subnets(&cluster.context.cx.registry.lock(), &stored[0]);
+    let accepted = crate::registry::trust::accepted_subnets(&cluster.context.cx.registry.lock(), &stored[0]);
     assert_eq!(accepted, [cluster.network.subnets[0].prefix]);
 }
 

@@ -10,13 +10,12 @@ use model::{Endpoint, Network, Stage};
 use plan::LinkTag;
 use store::{Entry, Txn};
 
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{claim_record, ownership};
 use crate::cluster::epoch::epoch_keys;
 use crate::cluster::outage::local_copies;
 use crate::cluster::records::ClusterRecords;
 use crate::schema;
-use crate::schema::{access, validate};
+use crate::schema::claim_record::Claim;
+use crate::schema::{access, claim_record, ownership, validate};
 
 /// Returns whether `mine` must give up its address for `holder`, if both are running.
 fn yields_to(network: &Network, mine: &Endpoint, holder: &Endpoint) -> bool {

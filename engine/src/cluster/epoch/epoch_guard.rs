@@ -7,10 +7,11 @@ use std::sync::Arc;
 use model::HostId;
 use store::{Change, Error, Layer, Pending, Store, Txn};
 
-use crate::cluster::epoch::epoch_keys::{self, CURRENT, LAST_WRITE, MAX_SHARED_OPERATIONS};
-use crate::cluster::epoch::remembered;
+use crate::cluster::epoch::epoch_keys::{CURRENT, LAST_WRITE};
 use crate::cluster::epoch::remembered::EpochState;
+use crate::cluster::epoch::{epoch_keys, remembered};
 use crate::schema;
+use crate::schema::MAX_SHARED_OPERATIONS;
 
 #[derive(Debug)]
 struct Guard {

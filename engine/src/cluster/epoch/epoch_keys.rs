@@ -27,9 +27,6 @@ pub(crate) const HOST_EPOCHS: &str = "host-epoch/";
 /// Local store key of the [`KnownEpoch`].
 pub(crate) const KNOWN: &str = "known-epoch/";
 
-/// Maximum number of operations in a transaction on the shared store, before the epoch's own are added.
-pub(crate) const MAX_SHARED_OPERATIONS: usize = store::MAX_OPERATIONS - 4;
-
 /// A period in which a store has lost no write. Each restore starts a new epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Epoch {

@@ -20,7 +20,7 @@ use crate::cluster::sync::maintenance::Periodic;
 use crate::context::Context;
 use crate::error::outage::{Cause, Outage};
 use crate::managers::set::Managers;
-use crate::networks::in_use;
+use crate::registry::in_use;
 use crate::schema::access;
 use crate::{cluster, schema};
 

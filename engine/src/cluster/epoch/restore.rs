@@ -6,15 +6,15 @@
 use model::{Endpoint, EndpointId, ErrorCode, Name, Network};
 use store::{Entry, Txn};
 
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{claim_record, ownership, slots};
+use crate::addresses::slots;
 use crate::cluster::epoch::conflict;
 use crate::cluster::outage::{detection, local_copies};
 use crate::cluster::records::ClusterRecords;
 use crate::cluster::sync::snapshot;
 use crate::context::events::EventKind;
 use crate::records::Detach;
-use crate::schema::access;
+use crate::schema::claim_record::Claim;
+use crate::schema::{access, claim_record, ownership};
 use crate::{Error, schema};
 
 /// Maximum number of attempts to restore a record that conflicts with concurrent writes.

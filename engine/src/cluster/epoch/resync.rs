@@ -7,17 +7,17 @@ use ledger::Input;
 use model::{EndpointId, HostId, Network};
 use store::{Entry, Txn};
 
-use crate::addresses::claim_record::Claim;
-use crate::addresses::{claim_record, claims, slots};
+use crate::addresses::{claims, obsolete, slots};
 use crate::cluster::epoch::{epoch_keys, restore};
 use crate::cluster::hosts::eviction;
-use crate::cluster::records::{ClusterRecords, obsolete};
+use crate::cluster::records::ClusterRecords;
 use crate::cluster::sync::{apply, snapshot};
 use crate::context::Context;
 use crate::endpoints::detach;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
-use crate::schema::{network, rewrite, validate};
+use crate::schema::claim_record::Claim;
+use crate::schema::{claim_record, network, rewrite, validate};
 use crate::{Error, schema};
 
 /// Maximum time that the store watcher blocks before it checks for shutdown and periodic work.

@@ -13,10 +13,10 @@ use crate::cluster::epoch::{epoch_keys, remembered, verdict};
 use crate::cluster::outage::detection;
 use crate::cluster::records::ClusterRecords;
 use crate::cluster::sync::watch_scope::Listed;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::error::outage::{Cause, Outage};
-use crate::schema;
 use crate::schema::access;
+use crate::{schema, system};
 
 /// Number of earlier epochs whose backups are recognized. A backup from before them must be promoted.
 const MAX_REPLACED: usize = 8;

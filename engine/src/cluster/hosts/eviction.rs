@@ -7,23 +7,23 @@ use model::view::{HostState, HostView};
 use model::{ErrorCode, HostId};
 use store::{Entry, Store, Txn};
 
-use crate::addresses::{claim_record, hint_record, hints};
+use crate::addresses::hints;
 use crate::cluster::epoch::epoch_keys;
-use crate::cluster::gossip;
-use crate::cluster::hosts::host_state::Eviction;
+use crate::cluster::gossip_key;
 use crate::cluster::hosts::probing;
 use crate::cluster::outage::local_copies;
 use crate::cluster::records::ClusterRecords;
+use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::context::{Context, system};
 use crate::endpoints::{detach, evicted};
 use crate::managers::host_access::addresses;
 use crate::managers::set::Managers;
 use crate::managers::wireguard;
+use crate::registry::host_state::Eviction;
 use crate::registry::reference;
-use crate::schema::{NETWORK_HOLDS, Removal, access, validate};
+use crate::schema::{NETWORK_HOLDS, Removal, access, claim_record, hint_record, validate};
 use crate::views::hosts;
-use crate::{Error, ObjectKind, schema};
+use crate::{Error, ObjectKind, schema, system};
 
 /// The shortest time that a connected daemon gets to register again.
 const MIN_REREGISTER_TIME: Duration = Duration::from_secs(3);
@@ -236,7 +236,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
         .put(tombstone_key, schema::json(&removal))
         .put(schema::LAST_REMOVAL, removal.nonce);
     // The removed host knows the gossip key, so the same transaction replaces it.
-    let txn = if cx.config.is_managed { txn } else { gossip::put_new_gossip_key(txn)? };
+    let txn = if cx.config.is_managed { txn } else { gossip_key::put_new_gossip_key(txn)? };
     commit_release(cx, id, name, txn)?;
 
     cx.registry.lock().hosts.remove(id);

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use model::{Host, HostId};
 
 use crate::cluster::hosts::duplicates;
-use crate::cluster::hosts::host_state::HostState;
-use crate::cluster::hosts::liveness::{Lease, Liveness};
 use crate::cluster::outage::reachability::ConnectionState;
-use crate::cluster::queries::HostRequest;
 use crate::cluster::records::ClusterRecords;
 use crate::context::events::EventKind;
+use crate::context::queries::HostRequest;
 use crate::context::{Context, threads};
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
+use crate::registry::host_state::HostState;
+use crate::registry::liveness::{Lease, Liveness};
 use crate::schema::access;
 
 /// Minimum interval between rounds.

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 
 use model::HostId;
 
-use crate::cluster::gossip;
 use crate::cluster::hosts::eviction;
 use crate::context::Context;
+use crate::integrity::scan;
 use crate::managers::set::Managers;
-use crate::records::integrity::scan;
+use crate::schema::gossip_record;
 use crate::{Error, schema};
 
 /// Returns the kinds of traffic that this host still accepts from the removed host `id`.
@@ -21,7 +21,8 @@ pub(crate) fn remaining_access(cx: &Context, managers: &Managers, id: &HostId) -
     let access = [
         (
             "gossip",
-            !cx.config.is_managed && registry.sync.gossip_key() != key.and_then(|key| gossip::read_key(&key.value)),
+            !cx.config.is_managed
+                && registry.sync.gossip_key() != key.and_then(|key| gossip_record::read_key(&key.value)),
         ),
         ("queries", is_known),
         ("VXLAN", is_known || registry.remote.networks_of(id).next().is_some()),

@@ -7,14 +7,14 @@ use std::time::Instant;
 
 use model::{HostId, NetworkId};
 
-use crate::cluster::hosts::host_state::HostState;
 use crate::cluster::hosts::probing;
-use crate::cluster::queries;
-use crate::cluster::queries::{AnnouncedEndpoint, HostReply, HostRequest};
 use crate::cluster::sync::maintenance::Periodic;
-use crate::context::{Context, threads};
+use crate::context::queries::{HostReply, HostRequest};
+use crate::context::{Context, queries, threads};
 use crate::managers::set::Managers;
 use crate::registry::Registry;
+use crate::registry::announced::AnnouncedEndpoint;
+use crate::registry::host_state::HostState;
 
 /// Maximum number of hosts that are asked at once.
 const MAX_CONCURRENT: usize = 16;

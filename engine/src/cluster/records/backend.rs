@@ -13,10 +13,9 @@ use crate::cluster::outage::{detection, local_copies};
 use crate::cluster::records::{ClusterRecords, fence, holds};
 use crate::cluster::sync::{listing, snapshot};
 use crate::error::outage::{Cause, Outage};
-use crate::networks::origin;
 use crate::records::{Records, store_health, timestamp_of};
 use crate::registry::Registry;
-use crate::schema::access;
+use crate::schema::{access, origin};
 use crate::{Error, schema};
 
 impl Records for ClusterRecords {

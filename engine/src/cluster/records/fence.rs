@@ -4,8 +4,7 @@ use model::{ErrorCode, Network};
 
 use crate::cluster::outage::detection;
 use crate::cluster::records::{ClusterRecords, holds};
-use crate::networks::in_use;
-use crate::registry::networks;
+use crate::registry::{in_use, networks};
 use crate::schema::rewrite;
 use crate::{Error, schema};
 

@@ -9,8 +9,8 @@ use store::{Entry, Txn};
 
 use crate::cluster::outage::detection;
 use crate::cluster::records::ClusterRecords;
-use crate::docker::runtime_networks::Binding;
-use crate::endpoints::podman;
+use crate::networks::podman;
+use crate::registry::runtimes::Binding;
 use crate::schema::{NETWORK_HOLDS, access};
 use crate::{Error, schema};
 

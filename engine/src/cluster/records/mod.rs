@@ -5,7 +5,6 @@ mod backend;
 mod fence;
 mod holds;
 pub(crate) mod locators;
-pub(crate) mod obsolete;
 
 use std::sync::Arc;
 
@@ -16,12 +15,12 @@ use store::Store;
 use crate::cluster::epoch::remembered::EpochState;
 use crate::cluster::outage::reachability::Reachability;
 use crate::cluster::sync::ordering::NewerRecords;
-use crate::cluster::sync::watch_scope::Subscription;
 use crate::config::EngineConfig;
 use crate::context::events::EventLog;
 use crate::context::locks::Locks;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Signal;
+use crate::managers::Subscription;
 use crate::registry::Registry;
 
 /// The records of a cluster member.

@@ -11,20 +11,18 @@ use std::sync::Arc;
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
 use store::{Entry, Event, EventKind};
 
-use crate::addresses::hint_record::PREVIOUS_ASSIGNMENTS;
-use crate::addresses::hints::Hints;
-use crate::addresses::state::learned_subnets;
-use crate::addresses::{hint_record, hints, slots};
-use crate::cluster::hosts::host_state::Eviction;
+use crate::addresses::{hints, slots};
 use crate::cluster::sync::apply_hosts;
 use crate::cluster::sync::watch_scope::Listed;
-use crate::docker::runtime_networks;
-use crate::networks::update::pending_updates;
+use crate::registry::addresses::learned_subnets;
 use crate::registry::change::{Change, Listing};
+use crate::registry::hint_index::Hints;
+use crate::registry::host_state::Eviction;
 use crate::registry::phase::Phase;
-use crate::registry::{Registry, networks};
+use crate::registry::{Registry, networks, pending_updates, runtime_networks};
 use crate::schema;
-use crate::schema::{host_addresses, keys, validate};
+use crate::schema::hint_record::PREVIOUS_ASSIGNMENTS;
+use crate::schema::{hint_record, host_addresses, keys, validate};
 
 /// The follow-up work that a batch of store events requires from the store watcher.
 #[derive(Debug, Default)]

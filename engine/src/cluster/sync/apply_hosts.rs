@@ -5,10 +5,10 @@ use std::time::Instant;
 use model::HostId;
 use store::Event;
 
-use crate::cluster::hosts::host_state::HostState;
-use crate::cluster::hosts::liveness::{Lease, Liveness};
 use crate::registry::Registry;
 use crate::registry::change::Change;
+use crate::registry::host_state::HostState;
+use crate::registry::liveness::{Lease, Liveness};
 use crate::schema;
 use crate::schema::{keys, validate};
 

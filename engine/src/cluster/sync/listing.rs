@@ -6,8 +6,9 @@ use store::{Batch, Entry, Event, EventKind, Watch};
 use crate::cluster::outage::detection;
 use crate::cluster::outage::reachability::WatchScope;
 use crate::cluster::records::ClusterRecords;
-use crate::cluster::sync::watch_scope::{Listed, WatchSet};
+use crate::cluster::sync::watch_scope::Listed;
 use crate::cluster::sync::{apply, snapshot, watch_scope};
+use crate::registry::watch_set::WatchSet;
 use crate::schema::{access, validate};
 use crate::{Error, schema};
 

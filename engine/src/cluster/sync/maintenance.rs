@@ -7,7 +7,7 @@ use ipam::Order;
 use crate::cluster::epoch::{remembered, verify};
 use crate::cluster::records::ClusterRecords;
 use crate::context::Context;
-use crate::endpoints::persist;
+use crate::persist;
 
 /// Number of checks for new writes per lease period. A check reads one key, and only if the store's revision has moved.
 const CHECKS_PER_LEASE: u32 = 30;

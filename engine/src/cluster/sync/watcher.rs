@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use model::Network;
 use store::{Batch, Txn, Watch};
 
-use crate::addresses::{claims, kept, slots};
+use crate::addresses::{claims, kept, obsolete, slots};
 use crate::cluster::epoch::resync::POLL_INTERVAL;
 use crate::cluster::epoch::verify::EpochStatus;
 use crate::cluster::epoch::{epoch_keys, recovery, restore, resync, verify};
 use crate::cluster::hosts::{eviction, probing};
 use crate::cluster::outage::detection;
 use crate::cluster::outage::reachability::WatchScope;
-use crate::cluster::records::{ClusterRecords, locators, obsolete};
+use crate::cluster::records::{ClusterRecords, locators};
 use crate::cluster::sync::apply::SyncActions;
 use crate::cluster::sync::maintenance::Periodic;
-use crate::cluster::sync::watch_scope::{Listed, WatchSet};
+use crate::cluster::sync::watch_scope::Listed;
 use crate::cluster::sync::{apply, listing, maintenance, snapshot, watch_scope};
-use crate::cluster::{gossip, migration};
+use crate::cluster::{gossip_key, migration};
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
@@ -31,6 +31,7 @@ use crate::networks::update::rollout;
 use crate::networks::{dismantle, parent, remove};
 use crate::reconcile::{intents, recover, repair};
 use crate::registry::phase::Phase;
+use crate::registry::watch_set::WatchSet;
 use crate::{Error, schema};
 
 /// Initial delay between attempts to reach the store. It doubles after each failure.
@@ -127,7 +128,7 @@ fn apply_listing(
     if !entries.iter().any(|e| e.key == known) {
         put_known_host(cx)?;
     }
-    gossip::ensure_gossip_key(cluster, entries)?;
+    gossip_key::ensure_gossip_key(cluster, entries)?;
 
     let mut registry = cx.registry.lock();
     cluster.newer.correct_listing("", &mut listed.entries);

@@ -6,9 +6,9 @@ use kernel::{Kernel, Netns};
 use model::{FindingCode, Network};
 use store::{Store, Txn};
 
-use crate::cluster::hosts::host_state::HostState;
-use crate::cluster::hosts::liveness::Liveness;
-use crate::endpoints::guards;
+use crate::interfaces::guards;
+use crate::registry::host_state::HostState;
+use crate::registry::liveness::Liveness;
 use crate::testing::test_host::{self, TestHost};
 
 /// Returns a host with a container on a network. Its threads are stopped, so that they repair nothing.

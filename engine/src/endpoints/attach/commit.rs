@@ -7,18 +7,17 @@ use ledger::Ticket;
 use model::{Endpoint, Handoff, Stage};
 use store::Pending;
 
-use crate::addresses::slots;
-use crate::cluster::records::obsolete;
-use crate::context::{Context, system};
+use crate::addresses::{obsolete, slots};
+use crate::context::Context;
 use crate::endpoints::attach::reserve::Reservation;
 use crate::endpoints::attach::{HandoffRequest, Workload, other_hosts};
-use crate::endpoints::{persist, teardown};
+use crate::endpoints::teardown;
 use crate::interfaces::links;
 use crate::managers::probe::address_check;
 use crate::managers::set::Managers;
 use crate::records::intent::{Intent, Subject};
 use crate::registry::phase::Phase;
-use crate::{Error, endpoints, schema};
+use crate::{Error, endpoints, persist, schema, system};
 
 /// Runs the managers, writes the endpoint's record and returns its new interface. A handoff has no interface yet.
 pub(super) fn commit_reservation(

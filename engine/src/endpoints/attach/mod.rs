@@ -6,6 +6,7 @@ pub(crate) mod pipeline;
 mod prepare;
 mod reserve;
 mod retry;
+pub(crate) mod shortage;
 #[cfg(test)]
 mod tests;
 
@@ -16,8 +17,8 @@ use model::{Attachment, EndpointInterface, Name};
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::request::EndpointRequest;
 use crate::managers::dhcp::lease::HeldLease;
+use crate::request::EndpointRequest;
 
 /// A container to attach, described independently of the runtime's protocol.
 pub(crate) struct Workload {

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 use model::{Endpoint, ErrorCode, HostId, Network};
 
 use crate::Error;
-use crate::cluster::queries;
-use crate::cluster::queries::{HostReply, HostRequest};
-use crate::context::{Context, threads};
-use crate::networks::in_use;
+use crate::context::queries::{HostReply, HostRequest};
+use crate::context::{Context, queries, threads};
+use crate::registry::in_use;
 
 /// Maximum number of hosts that one attach asks at once.
 const MAX_CONCURRENT: usize = 32;

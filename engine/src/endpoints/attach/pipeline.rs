@@ -8,14 +8,14 @@ use model::view::EndpointView;
 use model::{EndpointId, ErrorCode, Network, Runtime};
 
 use crate::addresses::reuse;
-use crate::addresses::shortage::Shortage;
+use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
-use crate::diagnosis::failed_starts::FailedStarts;
 use crate::endpoints::attach::reserve::{Attempt, Reservation};
 use crate::endpoints::attach::retry::{AttachFailure, Retry};
+use crate::endpoints::attach::shortage::Shortage;
 use crate::endpoints::attach::{Workload, commit, prepare, reserve, retry};
+use crate::endpoints::failed_starts::FailedStarts;
 use crate::endpoints::permission::Caller;
 use crate::endpoints::{permission, target};
 use crate::managers::dhcp::lease::HeldLease;
@@ -24,7 +24,7 @@ use crate::managers::set::Managers;
 use crate::networks::define;
 use crate::registry::phase::Phase;
 use crate::views::objects;
-use crate::{Error, ObjectKind, schema};
+use crate::{Error, ObjectKind, schema, system};
 
 /// The highest route priority value to try when a sandbox already has unmanaged default routes.
 const MAX_ROUTE_PRIORITY: u32 = 8;

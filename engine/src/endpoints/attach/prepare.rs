@@ -6,13 +6,11 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use ledger::Holder;
 use model::{Attachment, Endpoint, EndpointId, Network};
 
-use crate::addresses::previous::Previous;
-use crate::addresses::shortage::Shortage;
-use crate::addresses::{failover, recall, reuse};
+use crate::addresses::{failover, previous, recall, reuse};
 use crate::context::{Context, this_host};
+use crate::endpoints::attach::shortage::Shortage;
 use crate::endpoints::attach::{HandoffRequest, Workload, other_hosts};
-use crate::endpoints::request::EndpointRequest;
-use crate::endpoints::{detach, request, teardown};
+use crate::endpoints::{detach, teardown};
 use crate::interfaces::links;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::static_address;
@@ -20,7 +18,8 @@ use crate::managers::set::Managers;
 use crate::networks::{first_use, late_parent};
 use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::{Error, endpoints};
+use crate::request::EndpointRequest;
+use crate::{Error, endpoints, request};
 
 /// Probes the LAN for the addresses that Docker assigned to an endpoint. If there are none (`--ipam-driver null`),
 /// probes the addresses that will be allocated next.
@@ -202,9 +201,10 @@ pub(super) fn acquire_addresses(
         check_address_conflicts(cx, managers, network, &request)?;
     }
 
-    request.previous = Previous::of(&cx.registry.lock(), network, &request);
+    request.previous = previous::look_up(&cx.registry.lock(), network, &request);
     if workload.assigned().is_none() {
-        reuse::prepare(cx, managers, network, &request);
+        reuse::recall_previous_addresses(cx, network, &request);
+        probe_previous_addresses(cx, managers, network, &request);
     }
     if let Some(address) = static_ip {
         managers.dhcp.release_own_leases(cx, network, &request);
@@ -213,4 +213,16 @@ pub(super) fn acquire_addresses(
     }
     let lease = managers.dhcp.obtain_lease(cx, network.id.as_str(), id, &mut request, &workload.namespace, advance)?;
     Ok((request, lease))
+}
+
+/// Probes the LAN for an endpoint's previous addresses, and excludes those that another device now uses. A container
+/// that restarts immediately skips the probe.
+fn probe_previous_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
+    let registry = cx.registry.lock();
+    let Some(previous) = previous::restorable(&request.previous, &registry, network, request) else { return };
+    let mut addresses = reuse::dynamic_addresses(network, request, previous);
+    addresses.retain(|address| registry.addresses.allocator.is_allocatable(&network.name, *address));
+    drop(registry);
+
+    managers.probe.exclude_used_addresses(cx, network, &managers.probe.filter_unprobed(network, addresses));
 }

@@ -3,18 +3,17 @@
 use ledger::Input;
 use model::{Endpoint, EndpointId, Network, NetworkId};
 
-use crate::Error;
 use crate::addresses::assign::{Allocation, Question};
-use crate::addresses::shortage::Shortage;
 use crate::addresses::{allocate, assign, previous, slots};
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::endpoints::attach::Workload;
-use crate::endpoints::request;
-use crate::endpoints::request::EndpointRequest;
+use crate::endpoints::attach::shortage::Shortage;
 use crate::managers::dhcp::static_address;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
 use crate::registry::phase::Phase;
+use crate::request::EndpointRequest;
+use crate::{Error, request, system};
 
 /// An endpoint that exists in the registry, but not yet in the store or the kernel.
 pub(super) struct Reservation {

@@ -7,10 +7,10 @@ use model::{Endpoint, ErrorCode, Network};
 use crate::addresses::reuse;
 use crate::context::Context;
 use crate::endpoints::attach::reserve::Reservation;
-use crate::endpoints::request::EndpointRequest;
 use crate::interfaces::links::{ADDRESS_IN_USE, EXISTS};
 use crate::managers::probe::address_check;
 use crate::registry::reference;
+use crate::request::EndpointRequest;
 use crate::{Error, schema};
 
 /// How to retry a failed attach.

@@ -9,18 +9,18 @@ use parking_lot::Mutex;
 use store::Store;
 
 use crate::Error;
-use crate::addresses::shortage::Shortage;
 use crate::context::Context;
 use crate::diagnosis::check::audit_host;
 use crate::docker::create_network::RuntimeNetwork;
 use crate::docker::handoff::{RuntimeEndpoint, host_attachment};
 use crate::endpoints::attach::commit::roll_back;
 use crate::endpoints::attach::reserve::{Attempt, reserve};
+use crate::endpoints::attach::shortage::Shortage;
 use crate::endpoints::attach::{HandoffRequest, Workload};
 use crate::endpoints::permission::Caller;
-use crate::endpoints::request::EndpointRequest;
 use crate::managers::Manager;
 use crate::registry::Registry;
+use crate::request::EndpointRequest;
 use crate::testing::test_host::TestHost;
 
 #[derive(Debug, Clone, Copy, PartialEq)]

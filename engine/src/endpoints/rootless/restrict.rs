@@ -5,7 +5,7 @@ use model::rootless::Account;
 use model::{Container, EndpointOptions, ErrorCode, Labels, Limit, LinkName, Name, NameKind, Network, Owner, Runtime};
 
 use crate::Error;
-use crate::endpoints::request::EndpointRequest;
+use crate::request::EndpointRequest;
 
 /// The maximum number of static routes, which become part of the endpoint's record.
 const MAX_ROUTES: usize = 32;

@@ -4,7 +4,7 @@ use model::EndpointId;
 use plan::shaping::Hook;
 
 use crate::context::Context;
-use crate::endpoints::sandbox;
+use crate::interfaces::sandbox;
 use crate::managers::bandwidth::BandwidthManager;
 
 /// The packets that an endpoint's limits have dropped, from the container's point of view.

@@ -7,15 +7,14 @@ use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode, Network};
 use plan::shaping::{DEVICE_KIND, device_owner, owner};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
-use crate::endpoints::sandbox;
-use crate::endpoints::sandbox::SandboxLinks;
+use crate::findings::AUTO_REPAIR_HINT;
+use crate::interfaces::sandbox;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::bandwidth::{BandwidthManager, has_limits};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::Registry;
+use crate::{Error, findings};
 
 impl Manager for BandwidthManager {
     fn reserve(&self, _registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {

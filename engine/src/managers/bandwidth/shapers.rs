@@ -11,9 +11,8 @@ use plan::{LinkInfo, LinkPlan, ObservedKind};
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::guards;
-use crate::endpoints::sandbox::SandboxLinks;
-use crate::interfaces::namespaces;
+use crate::interfaces::sandbox::SandboxLinks;
+use crate::interfaces::{guards, namespaces};
 use crate::managers::bandwidth::{BandwidthManager, has_limits, limits};
 
 impl BandwidthManager {

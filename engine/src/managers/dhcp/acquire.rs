@@ -16,17 +16,15 @@ use model::{
 };
 use plan::LinkInfo;
 
-use crate::Error;
-use crate::context::{Context, system};
-use crate::diagnosis::mac_filter;
-use crate::endpoints::request;
-use crate::endpoints::request::EndpointRequest;
-use crate::interfaces::{lan, namespaces};
+use crate::context::Context;
+use crate::interfaces::{lan, mac_filter, namespaces};
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::identity::Identity;
 use crate::managers::dhcp::lease::{HeldLease, MAX_SLEEP};
 use crate::managers::dhcp::request::{Acquired, Acquisition};
 use crate::managers::dhcp::{DhcpManager, client, hostname, identity, kept, release, routes, saved_leases, subnet};
+use crate::request::EndpointRequest;
+use crate::{Error, request, system};
 
 /// Maximum number of leases to request when the offered addresses turn out to be in use.
 const MAX_ATTEMPTS: usize = 3;

@@ -9,10 +9,10 @@ use kernel::LanInterface;
 use model::{EndpointId, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass};
 use parking_lot::Mutex;
 
-use crate::Error;
+use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::context::{Context, system};
-use crate::diagnosis::{findings, mac_filter};
+use crate::interfaces::mac_filter;
+use crate::{Error, findings, system};
 
 /// Interval at which a running exchange checks whether it was canceled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(250);

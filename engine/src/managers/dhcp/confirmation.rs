@@ -11,11 +11,11 @@ use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Lease, Network, NetworkId, Subject};
 
-use crate::context::{Context, system};
-use crate::diagnosis::mac_filter;
-use crate::interfaces::lan;
+use crate::context::Context;
+use crate::interfaces::{lan, mac_filter};
 use crate::managers::dhcp::watched_lan::{ParentState, WatchedLan};
 use crate::managers::dhcp::{DhcpManager, watched_lan};
+use crate::system;
 
 /// The number of tests in a row that a gateway must fail to count as silent.
 const SILENT_TESTS: u32 = 2;

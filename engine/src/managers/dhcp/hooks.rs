@@ -187,7 +187,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::endpoints::request::EndpointRequest;
+    use crate::request::EndpointRequest;
     use crate::testing::test_context::TestContext;
 
     #[test]

@@ -10,10 +10,10 @@ use std::net::IpAddr;
 use model::{Container, Endpoint, MacAddr, Name, Network, mdns};
 
 use crate::context::Context;
-use crate::endpoints::request::EndpointRequest;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, kept};
 use crate::registry::Registry;
+use crate::request::EndpointRequest;
 
 /// The length of the hostname that Docker and Podman derive from a container's ID.
 const SHORT_ID_LEN: usize = 12;

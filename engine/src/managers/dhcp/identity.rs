@@ -8,10 +8,10 @@ use model::{Attachment, HostId, MacAddr, Network};
 
 use crate::addresses::previous;
 use crate::context::Context;
-use crate::endpoints::request;
-use crate::endpoints::request::EndpointRequest;
 use crate::managers::dhcp::DhcpManager;
 use crate::registry::Registry;
+use crate::request;
+use crate::request::EndpointRequest;
 
 /// The identity that an endpoint presents to the DHCP server.
 pub(super) struct Identity {

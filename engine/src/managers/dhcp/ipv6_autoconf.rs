@@ -14,16 +14,15 @@ use model::{Endpoint, Lease6, LeaseClient, Network, NetworkId, Timestamp};
 use plan::{LinkTag, ObservedLink, Op};
 use store::Txn;
 
+use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::context::{Context, system};
-use crate::endpoints::guards;
-use crate::interfaces::{lan, namespaces};
+use crate::interfaces::{guards, lan, namespaces};
 use crate::managers::dhcp::lease::MAX_SLEEP;
 use crate::managers::dhcp::lease_keys::LEASES6;
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::dhcp::{DhcpManager, client, hostname, lease_keys};
 use crate::schema::access;
-use crate::{Error, schema};
+use crate::{Error, schema, system};
 
 /// Timeout for a DHCPv6 exchange. It is short because the exchange blocks detaching the endpoint.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);

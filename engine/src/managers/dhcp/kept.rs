@@ -5,16 +5,16 @@ use std::net::Ipv4Addr;
 use ledger::{Input, Leases, Slot};
 use model::{Lease, MacAddr, Network};
 
-use crate::addresses::{choice, claims};
+use crate::addresses::claims;
 use crate::context::Context;
-use crate::registry::Registry;
+use crate::registry::{Registry, lineage};
 use crate::schema;
 
 /// Returns a test for the addresses on the LAN of `network`.
 ///
 /// A network that was recreated while the server is down has yet to learn its subnet, but has its predecessor's name.
 pub(super) fn is_on_lan<'a>(registry: &Registry, network: &'a Network) -> impl Fn(&Slot) -> bool + use<'a> {
-    let lineage = choice::lineage(registry, network);
+    let lineage = lineage::networks(registry, network);
     move |slot| {
         schema::claim_key(network, slot.place.address) == slot.place.key
             || slot.tenancies().iter().any(|tenancy| lineage.contains(&tenancy.network))

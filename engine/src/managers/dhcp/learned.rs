@@ -12,8 +12,7 @@ use model::{Endpoint, NamespaceId, Network};
 use plan::ObservedLink;
 
 use crate::context::Context;
-use crate::endpoints::sandbox;
-use crate::interfaces::{host_ip, namespaces};
+use crate::interfaces::{host_ip, namespaces, sandbox};
 use crate::managers::dhcp::DhcpManager;
 use crate::registry::Registry;
 

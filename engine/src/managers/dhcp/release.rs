@@ -10,12 +10,12 @@ use ledger::{Holder, Input, Leases, Place, Rank, Slot};
 use model::{EndpointId, Lease, MacAddr, Network};
 
 use crate::addresses::{claims, slots};
-use crate::context::{Context, system};
-use crate::endpoints::request::EndpointRequest;
+use crate::context::Context;
 use crate::interfaces::lan;
 use crate::managers::dhcp::{DhcpManager, client, kept, saved_leases};
 use crate::registry::Registry;
-use crate::{Error, schema};
+use crate::request::EndpointRequest;
+use crate::{Error, schema, system};
 
 impl DhcpManager {
     /// Ends the use of the leases of endpoint `id`, whose interfaces were removed, and releases them unless the ledger

@@ -12,8 +12,8 @@ use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Proble
 use store::Txn;
 
 use crate::addresses::slots;
+use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::context::{Context, system};
 use crate::interfaces::lan;
 use crate::managers::board::test_names;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
@@ -23,7 +23,7 @@ use crate::managers::dhcp::{
 };
 use crate::registry::Registry;
 use crate::schema::access;
-use crate::{Error, schema};
+use crate::{Error, schema, system};
 
 /// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
 const MAX_CONCURRENT_RENEWALS: usize = 16;
@@ -410,7 +410,7 @@ pub(crate) mod tests {
         for name in ["web", "renamed"] {
             endpoint.container.name = model::Container::field(name);
             let guard = host.engine.cx.locks.endpoint(&endpoint.id);
-            crate::endpoints::persist::rewrite_endpoint(&host.engine.cx, &endpoint, &[]).unwrap();
+            crate::persist::rewrite_endpoint(&host.engine.cx, &endpoint, &[]).unwrap();
             drop(guard);
             until!(server.lock().unwrap().hostname.as_deref() == Some(name));
         }

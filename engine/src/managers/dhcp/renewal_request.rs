@@ -10,11 +10,11 @@ use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
 use model::{Endpoint, LeaseClient, Network};
 
-use crate::Error;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::interfaces::lan;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{acquire, client, confirmation, subnet};
+use crate::{Error, system};
 
 /// Timeout for extending a lease.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,12 +12,11 @@ use model::{Endpoint, Lease, Network, Stage};
 use crate::addresses::{claims, slots};
 use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::endpoints::{guards, persist};
-use crate::interfaces::{lan, links, namespaces};
+use crate::interfaces::{guards, lan, links, namespaces};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, client, routes, saved_leases, subnet};
 use crate::managers::dns::server_link;
-use crate::{Error, Kind, schema};
+use crate::{Error, Kind, persist, schema};
 
 impl DhcpManager {
     /// Switches an endpoint from the lease `before` to `lease`. The caller must hold the endpoint's lock.

@@ -11,14 +11,14 @@ use kernel::{LanInterface, Netns};
 use ledger::{Holder, Slot};
 use model::{EndpointId, FindingCode, Lease, LeaseClient, Network};
 
-use crate::Error;
-use crate::context::{Context, system};
-use crate::diagnosis::mac_filter;
+use crate::context::Context;
+use crate::interfaces::mac_filter;
 use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::resume::StoppedServer;
 use crate::managers::dhcp::{DhcpManager, client, kept, resume, subnet};
+use crate::{Error, system};
 
 /// The shortest `dhcp_timeout` whose expiry suggests that the server is down. dnsmasq spends three seconds on each new
 /// client, and serves one at a time.

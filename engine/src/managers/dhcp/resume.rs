@@ -11,11 +11,12 @@ use ledger::{Holder, Rank};
 use model::{Endpoint, FindingCode, Lease, Name, Network, Problem, Timestamp};
 
 use crate::addresses::recall;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::request::Acquisition;
 use crate::managers::dhcp::{DhcpManager, kept, static_address, subnet};
+use crate::system;
 
 /// How long a client with a valid lease waits. A server that has forgotten the lease ignores the request for a second,
 /// and can then spend three on checking the address.

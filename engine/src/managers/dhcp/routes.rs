@@ -8,9 +8,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{Attachment, Endpoint, EndpointId, EndpointRoute, Lease, Network, Stage};
 
-use crate::cluster::sync::trust;
 use crate::context::Context;
-use crate::registry::Registry;
+use crate::registry::{Registry, trust};
 
 /// Returns the lease's routes, which replace all of the network's routes, or `None` if the network's routes apply.
 pub(super) fn routes(network: &Network, lease: &Lease) -> Option<Vec<EndpointRoute>> {

@@ -7,13 +7,13 @@ use dhcp::Goal;
 use kernel::LanInterface;
 use model::{Endpoint, Lease, LeaseClient, Network, Problem, Subject};
 
-use crate::context::{Context, system};
-use crate::diagnosis::mac_filter;
-use crate::interfaces::lan;
+use crate::context::Context;
+use crate::interfaces::{lan, mac_filter};
 use crate::managers::board::outcome::{Culprit, Fault, Outcome};
 use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::{DhcpManager, client, release, resume, subnet};
+use crate::system;
 
 /// Time to wait for the response to a DHCPREQUEST, which covers one retransmission.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,11 +12,11 @@ use model::{ErrorCode, Network};
 
 use crate::addresses::choice;
 use crate::context::Context;
-use crate::endpoints::request::EndpointRequest;
 use crate::interfaces::lan;
 use crate::managers::dhcp::subnet::LanAddress;
 use crate::managers::dhcp::{DhcpManager, routes, server_check, subnet};
 use crate::registry::Registry;
+use crate::request::EndpointRequest;
 use crate::{Error, schema};
 
 /// Returns the static IPv4 address of `request`, or `None` if the endpoint gets a lease or `network` has no DHCP.

@@ -10,11 +10,10 @@ use ipnet::{IpNet, Ipv4Net};
 use model::{ErrorCode, Lease, Network, Settings, Subnet};
 use store::Txn;
 
-use crate::addresses::state::address_space::NetworkPlacement;
-use crate::addresses::state::{address_space, learned_subnets, pools};
 use crate::context::Context;
-use crate::networks::update::pending_updates;
-use crate::registry::Registry;
+use crate::registry::addresses::address_space::NetworkPlacement;
+use crate::registry::addresses::{address_space, learned_subnets, pools};
+use crate::registry::{Registry, pending_updates};
 use crate::schema::{rewrite, validate};
 use crate::{Error, schema};
 

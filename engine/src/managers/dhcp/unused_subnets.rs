@@ -6,11 +6,11 @@ use model::view::Finding;
 use model::{FindingCode, Network, Subject, Subnet};
 use store::{Entry, Txn};
 
-use crate::addresses::state::learned_subnets;
 use crate::context::Context;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::lease::LeaseRecord;
 use crate::managers::dhcp::lease_keys::LEASES;
+use crate::registry::addresses::learned_subnets;
 use crate::schema::{access, rewrite, validate};
 use crate::{Error, schema};
 

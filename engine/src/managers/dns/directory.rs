@@ -8,7 +8,7 @@ use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode};
 
 use crate::context::Context;
-use crate::diagnosis::findings;
+use crate::findings;
 use crate::managers::dns::DnsManager;
 use crate::registry::Registry;
 use crate::registry::change::Change;

@@ -7,11 +7,10 @@ use model::mdns::{self, MdnsEndpoint, MdnsName, MdnsStatus, SUFFIX};
 use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode, Name, Network};
 
-use crate::cluster::sync::trust;
 use crate::context::Context;
-use crate::diagnosis::findings;
+use crate::findings;
 use crate::managers::dns::{DnsManager, is_internal, names};
-use crate::registry::Registry;
+use crate::registry::{Registry, trust};
 
 /// The prefix length of the subnets in which SLAAC works (RFC 4291 section 2.5.1).
 const SLAAC_PREFIX_LEN: u8 = 64;

@@ -11,8 +11,7 @@ use model::{Endpoint, Network};
 use crate::context::Context;
 use crate::interfaces::namespaces;
 use crate::managers::dns::{is_internal, mdns};
-use crate::networks::in_use;
-use crate::registry::Registry;
+use crate::registry::{Registry, in_use};
 
 /// Returns the names and addresses of the endpoints on all hosts, oldest first.
 pub(crate) fn list(cx: &Context) -> Vec<NameView> {

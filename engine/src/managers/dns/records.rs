@@ -6,11 +6,10 @@ use kernel::Netns;
 use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{Container, Endpoint, Name, Network, Runtime};
 
-use crate::cluster::sync::trust;
 use crate::context::Context;
 use crate::interfaces::namespaces;
 use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
-use crate::registry::Registry;
+use crate::registry::{Registry, trust};
 
 impl DnsManager {
     /// Returns the record of an endpoint, or `None` if its network is unknown. It may also query from `sources`.

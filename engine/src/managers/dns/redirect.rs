@@ -16,11 +16,10 @@ use model::{Endpoint, EndpointId, FindingCode, NamespaceId, Subject};
 use plan::nft::{Table, docker_dns};
 
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::endpoints::persist;
 use crate::managers::dns::{DnsManager, is_internal};
 use crate::nftables::Owner;
 use crate::registry::Registry;
+use crate::{findings, persist};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 

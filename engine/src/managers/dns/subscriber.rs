@@ -11,13 +11,11 @@ use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
 use model::mdns::MdnsStatus;
 use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, Settings};
 
-use crate::cluster::sync::trust;
 use crate::context::Context;
-use crate::endpoints::sandbox;
-use crate::interfaces::namespaces;
+use crate::interfaces::{namespaces, sandbox};
 use crate::managers::dns::{DnsManager, names};
-use crate::registry::Registry;
 use crate::registry::change::Change;
+use crate::registry::{Registry, trust};
 
 /// Interval for polling what is not in the change feed: leases, query sources, network settings and down hosts.
 const POLL_INTERVAL: Duration = Duration::from_millis(900);

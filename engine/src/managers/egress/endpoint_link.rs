@@ -8,10 +8,10 @@ use plan::port_filter::Role;
 use crate::Error;
 use crate::context::Context;
 use crate::interfaces::links::EXISTS;
-use crate::interfaces::{host_ip, namespaces};
+use crate::interfaces::protect::PortPlan;
+use crate::interfaces::{host_ip, namespaces, protect};
 use crate::managers::egress::{EgressManager, bridge};
-use crate::port_filter::protect::PortPlan;
-use crate::port_filter::{Interface, PortId, Segment, protect};
+use crate::port_filter::{Interface, PortId, Segment};
 
 /// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
 const MIN_MTU: u32 = 1280;

@@ -7,14 +7,13 @@ use model::view::{EndpointView, Finding};
 use model::{Attachment, Endpoint, FindingCode, Network, Subject};
 use plan::{LinkInfo, LinkTag};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::interfaces::namespaces;
 use crate::managers::egress::{EgressManager, bridge};
 use crate::managers::{Manager, Repair};
 use crate::registry::Registry;
 use crate::registry::index::Key;
+use crate::{Error, findings};
 
 impl EgressManager {
     /// Does the I/O that [`Manager::reserve`] depends on, before an endpoint is created in `namespace`.

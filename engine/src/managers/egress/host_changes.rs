@@ -5,7 +5,7 @@ use model::{FindingCode, Subject};
 
 use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::findings::AUTO_REPAIR_HINT;
 use crate::interfaces::host_ip;
 use crate::managers::egress::{EgressManager, bridge, endpoint_rules};
 

@@ -6,14 +6,14 @@ use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 use store::Txn;
 
-use crate::addresses::state::pools;
+use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
 use crate::interfaces::host_ip;
 use crate::managers::egress::bridge_pool::EgressPool;
 use crate::managers::egress::{EgressManager, bridge, bridge_pool};
+use crate::registry::addresses::pools;
 use crate::schema::access;
-use crate::{Error, schema};
+use crate::{Error, schema, system};
 
 /// The key of the egress subnets in the local store.
 const KEY: &str = "egress/";

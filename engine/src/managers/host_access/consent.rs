@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::managers::host_access::{lan_sources, uses_macvlan};
 use crate::managers::probe::ProbeManager;
-use crate::networks::origin;
+use crate::schema::origin;
 
 /// Returns whether root created, defined or updated the network on this host.
 pub(crate) fn is_created_locally(cx: &Context, network: &Network) -> Result<bool, Error> {

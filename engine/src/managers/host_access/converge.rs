@@ -6,8 +6,7 @@ use plan::{LinkPlan, LinkTag, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::interfaces::links;
-use crate::reconcile::drift;
+use crate::interfaces::{drift, links};
 
 /// Deletes host-access interfaces left by a lost network of the same name, because they hold routes that `plan` needs.
 fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(), Error> {

@@ -12,11 +12,11 @@ use plan::Destination;
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox::{self, SandboxLinks};
-use crate::interfaces::host_ip;
+use crate::interfaces::sandbox::SandboxLinks;
+use crate::interfaces::{host_ip, sandbox};
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::lan_sources::Lan;
-use crate::reconcile::orphaned_links::OrphanedLink;
+use crate::registry::orphaned_links::OrphanedLink;
 
 /// The state of a container's interface that can change after its attach, as the host's routes reflect it.
 #[derive(Debug, Clone, PartialEq, Eq)]

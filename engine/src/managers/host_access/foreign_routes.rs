@@ -10,7 +10,7 @@ use plan::{LinkInfo, ObservedKind, Op, Route};
 
 use crate::Error;
 use crate::context::Context;
-use crate::reconcile::drift::Drift;
+use crate::interfaces::drift::Drift;
 
 /// The metric of an IPv6 route that was added without one (`IP6_RT_PRIO_USER`).
 const DEFAULT_IPV6_METRIC: u32 = 1024;

@@ -5,15 +5,14 @@ use model::view::{Finding, NetworkView};
 use model::{Endpoint, NamespaceId, Network};
 use store::EventKind;
 
-use crate::Error;
-use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::endpoints::sandbox::{self, SandboxLinks};
+use crate::interfaces::sandbox;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::host_access::{HostAccessManager, addresses, destinations, link, neighbors, uses_macvlan};
-use crate::managers::{Manager, Repair, SandboxNeed, host_access};
+use crate::managers::{Manager, Repair, SandboxNeed, Subscription, host_access};
 use crate::registry::change::Change;
 use crate::schema::host_addresses;
+use crate::{Error, findings};
 
 impl Manager for HostAccessManager {
     fn subscription(&self) -> Option<Subscription> {
@@ -280,7 +279,7 @@ mod tests {
         let mut network = previous.clone();
         network.settings.host_access = false;
         *cx.registry.lock().networks.get_mut(&network.id).unwrap() = network.clone();
-        let other = crate::addresses::claim_record::Claim::new(&model::HostId::from_entropy([9; 32]));
+        let other = crate::schema::claim_record::Claim::new(&model::HostId::from_entropy([9; 32]));
         let claim = crate::schema::claim_key(&network, manager.addresses(&network)[0]);
         cx.store.commit(Txn::new().delete(&key).put(claim, other.value())).unwrap();
         report_missing(&manager, cx, &key);

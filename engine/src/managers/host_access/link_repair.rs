@@ -6,10 +6,9 @@ use model::{Network, NetworkId};
 use crate::Error;
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::interfaces::host_ip;
+use crate::interfaces::drift::Drift;
+use crate::interfaces::{drift, host_ip};
 use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan_sources, link};
-use crate::reconcile::drift;
-use crate::reconcile::drift::Drift;
 
 /// How the host-access interfaces differ from their desired state.
 #[derive(Default)]

@@ -10,12 +10,13 @@ use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Subject};
 use plan::{LinkTag, Neighbor, Op};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings::{self, AUTO_REPAIR_HINT};
-use crate::docker::host_gateway;
-use crate::endpoints::sandbox::{self, SandboxLinks};
+use crate::findings::AUTO_REPAIR_HINT;
+use crate::interfaces::sandbox;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan_sources};
+use crate::registry::host_gateway;
+use crate::{Error, findings};
 
 /// The lowest MTU of an interface that has IPv6 (RFC 8200 section 5).
 const MIN_IPV6_MTU: u32 = 1280;

@@ -11,11 +11,10 @@ use model::{AddressRange, Network, Subnet};
 
 use crate::addresses::{choice, claims};
 use crate::context::Context;
-use crate::docker::runtime_networks;
 use crate::interfaces::host_ip;
 use crate::managers::host_access::lan_sources::{self, Lan};
 use crate::managers::host_access::{self, HostAccessManager, link};
-use crate::registry::Registry;
+use crate::registry::{Registry, runtime_networks};
 use crate::{Error, schema};
 
 /// The name of the auxiliary address that the host takes. In a cluster, `host-NAME` is for the host called NAME.

@@ -7,11 +7,12 @@ use ledger::Slot;
 use model::{ErrorCode, Network};
 use store::Txn;
 
-use crate::addresses::claim_record::Claim;
 use crate::addresses::{claims, slots};
 use crate::context::Context;
-use crate::docker::runtime_networks::{self, DOCKER_IPAM_HINT};
 use crate::managers::host_access::{HostAccessManager, addresses, lan_sources, own_address};
+use crate::registry::runtime_networks;
+use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
+use crate::schema::claim_record::Claim;
 use crate::schema::{access, host_addresses};
 use crate::{Error, schema};
 

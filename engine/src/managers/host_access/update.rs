@@ -6,8 +6,7 @@ use store::Txn;
 use crate::Error;
 use crate::context::Context;
 use crate::managers::host_access::{HostAccessManager, addresses, link, neighbors, own_address, uses_macvlan};
-use crate::networks::origin;
-use crate::schema::access;
+use crate::schema::{access, origin};
 
 impl HostAccessManager {
     pub(super) fn apply_update(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {

@@ -9,8 +9,8 @@ use plan::{LinkTag, Op, PeerKey};
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox::SandboxLinks;
 use crate::interfaces::links;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::multicast::MulticastManager;
 use crate::managers::multicast::segment::Scope;
 use crate::managers::overlay::peers::PeerObserver;

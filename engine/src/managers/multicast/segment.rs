@@ -12,7 +12,7 @@ use plan::nft;
 
 use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::findings::AUTO_REPAIR_HINT;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
 use crate::nftables::Owner;
 

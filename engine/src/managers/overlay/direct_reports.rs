@@ -7,15 +7,14 @@ use model::{EndpointId, HostId, Network, NetworkId};
 use plan::Peer;
 use plan::multicast::with_link_local;
 
-use crate::addresses::ownership;
-use crate::addresses::state::overlay_hosts;
-use crate::cluster::queries::AnnouncedEndpoint;
 use crate::context::Context;
-use crate::endpoints::request;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::tables::{self, PeerTables};
 use crate::registry::Registry;
-use crate::schema;
+use crate::registry::addresses::overlay_hosts;
+use crate::registry::announced::AnnouncedEndpoint;
+use crate::schema::ownership;
+use crate::{request, schema};
 
 /// Maximum number of endpoints that are accepted from one host.
 const MAX_ENDPOINTS_PER_HOST: usize = 1024;

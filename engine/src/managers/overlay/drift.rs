@@ -5,13 +5,11 @@ use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Stage, Subject};
 use plan::{LinkKind, LinkPlan, PeerEntry, PeerOp};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
-use crate::endpoints::{persist, sandbox};
-use crate::interfaces::namespaces;
+use crate::findings::AUTO_REPAIR_HINT;
+use crate::interfaces::{namespaces, sandbox};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, peers};
+use crate::{Error, findings, persist};
 
 impl OverlayManager {
     /// Reports drift in an overlay's namespace, interfaces and peer entries on this host.

@@ -9,10 +9,8 @@ use plan::{LinkPlan, LinkTag, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::guards;
-use crate::interfaces::namespaces;
+use crate::interfaces::{guards, namespaces, protect};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, filters};
-use crate::port_filter::protect;
 
 impl OverlayManager {
     /// Returns the network's overlay namespace, creating it if needed. Returns `None` for other drivers.

@@ -17,10 +17,10 @@ use plan::port_filter::Role;
 
 use crate::Error;
 use crate::context::Context;
-use crate::interfaces::links;
+use crate::interfaces::{links, protect};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::nftables::Owner;
-use crate::port_filter::{Interface, PortId, Segment, floating_sources, protect};
+use crate::port_filter::{Interface, PortId, Segment, floating_sources};
 use crate::registry::Registry;
 
 impl OverlayManager {

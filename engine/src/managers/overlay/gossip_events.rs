@@ -1,4 +1,4 @@
-//! Sends and applies the join and leave events of [`crate::cluster::gossip`].
+//! Sends and applies the join and leave events of [`crate::context::gossip`].
 
 use std::net::IpAddr;
 
@@ -6,9 +6,8 @@ use model::{Endpoint, Network};
 use plan::Peer;
 use plan::multicast::with_link_local;
 
-use crate::cluster::gossip;
-use crate::cluster::gossip::PeerEvent;
-use crate::context::Context;
+use crate::context::gossip::PeerEvent;
+use crate::context::{Context, gossip};
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::tables::{GossipSequence, PeerSource, PeerTables};
 use crate::registry::Registry;

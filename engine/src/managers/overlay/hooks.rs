@@ -6,14 +6,13 @@ use kernel::KernelEvent;
 use model::view::{Finding, NetworkView};
 use model::{Endpoint, FindingCode, Network, Subject};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::interfaces::namespaces;
 use crate::managers::overlay::{OverlayManager, filters, limits};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::index::Key;
+use crate::{Error, findings};
 
 impl Manager for OverlayManager {
     fn stop(&self) {

@@ -3,10 +3,10 @@
 use model::{HostId, NetworkId};
 use plan::Peer;
 
-use crate::addresses::state::overlay_hosts;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::tables::{PeerSource, PeerTables};
 use crate::registry::Registry;
+use crate::registry::addresses::overlay_hosts;
 use crate::registry::change::Change;
 use crate::schema::host_addresses;
 

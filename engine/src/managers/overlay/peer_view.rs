@@ -8,9 +8,9 @@ use model::{ErrorCode, MacAddr, Network};
 use plan::PeerEntry;
 
 use crate::Error;
-use crate::addresses::state::overlay_hosts;
 use crate::context::Context;
 use crate::managers::overlay::{OverlayManager, peers};
+use crate::registry::addresses::overlay_hosts;
 
 /// The kernel's neighbor and FDB entries, indexed for lookup.
 struct KernelEntries {

@@ -8,12 +8,12 @@ use plan::multicast::with_link_local;
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 
 use crate::Error;
-use crate::cluster::hosts::host_state::HostState;
 use crate::context::Context;
 use crate::managers::overlay::tables::{PeerSource, PeerTables};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, tables};
 use crate::registry::Registry;
 use crate::registry::change::Change;
+use crate::registry::host_state::HostState;
 
 impl OverlayManager {
     /// Returns the overlay's namespace, if one is registered on this host.

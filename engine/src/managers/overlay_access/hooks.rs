@@ -10,13 +10,12 @@ use plan::nft::host_access::AccessRules;
 use plan::overlay_access::{is_enabled, is_host_link};
 use store::EventKind;
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::managers::overlay_access::{OverlayAccessManager, host_link, participation};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::schema::host_addresses;
+use crate::{Error, findings};
 
 /// How long a check waits for a join, which may itself be waiting for the store.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,14 +9,14 @@ use plan::overlay_access::is_enabled;
 use plan::port_filter::Role;
 use plan::{ObservedLink, Op, Route};
 
-use crate::Error;
 use crate::context::Context;
-use crate::endpoints::request;
+use crate::interfaces::drift::Drift;
+use crate::interfaces::protect;
 use crate::managers::host_access::{addresses, link, own_address};
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::overlay_access::{OverlayAccessManager, participation};
-use crate::port_filter::{Interface, PortId, Segment, protect};
-use crate::reconcile::drift::Drift;
+use crate::port_filter::{Interface, PortId, Segment};
+use crate::{Error, request};
 
 impl OverlayAccessManager {
     /// Joins a network that this host has just created, if it is an overlay with host access. Returns a warning if that

@@ -9,10 +9,10 @@ use ipnet::IpNet;
 use model::{ErrorCode, Network, NetworkId, Subnet};
 
 use crate::Error;
-use crate::cluster::sync::trust;
 use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::managers::host_access::consent;
+use crate::registry::trust;
 
 /// The ranges of RFC 1918, RFC 6598 and RFC 4193.
 const PRIVATE: [&str; 5] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"];

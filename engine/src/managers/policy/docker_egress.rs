@@ -19,14 +19,14 @@ use plan::port_filter::Role;
 use plan::{Neighbor, ObservedKind};
 use policy::{Compiled, Identity};
 
-use crate::Error;
 use crate::context::Context;
-use crate::endpoints::{persist, sandbox};
+use crate::interfaces::protect::{FilteredPort, Peer};
+use crate::interfaces::{protect, sandbox};
 use crate::managers::policy::identity;
 use crate::managers::policy::ruleset::Ruleset;
 use crate::nftables::Owner;
-use crate::port_filter::protect::{FilteredPort, Peer};
-use crate::port_filter::{Interface, PortId, Segment, protect};
+use crate::port_filter::{Interface, PortId, Segment};
+use crate::{Error, persist};
 
 /// The overlay endpoints of Docker's containers, and the rules for their egress.
 pub(super) struct DockerFirewalls {

@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Network, Runtime};
 use policy::Policy;
 
-use crate::cluster::sync::trust;
-use crate::docker::runtime_networks::{DOCKER_NAME_LABEL, generated_name};
-use crate::registry::Registry;
+use crate::registry::runtimes::{DOCKER_NAME_LABEL, generated_name};
+use crate::registry::{Registry, trust};
 
 /// The name under which `policy ls`, `status` and `explain` show the substitute for a policy that might apply.
 const UNNAMED: &str = "(unnamed Docker network)";

@@ -4,14 +4,12 @@ use kernel::KernelEvent;
 use model::view::{EndpointView, Finding};
 use model::{Endpoint, Network, Subject};
 
-use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::endpoints::persist;
-use crate::endpoints::sandbox::SandboxLinks;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::policy::{PolicyManager, docker_egress};
-use crate::managers::{Manager, Repair, SandboxNeed};
+use crate::managers::{Manager, Repair, SandboxNeed, Subscription};
 use crate::registry::change::Change;
-use crate::{Error, schema};
+use crate::{Error, persist, schema};
 
 impl Manager for PolicyManager {
     fn subscription(&self) -> Option<Subscription> {

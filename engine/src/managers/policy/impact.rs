@@ -9,7 +9,7 @@ use policy::{Compiled, Direction, Identity, Policy};
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::{docker_names, identity, suggestions};
-use crate::networks::in_use;
+use crate::registry::in_use;
 
 /// The maximum number of endpoints that a message lists.
 const MAX_LISTED: usize = 5;

@@ -7,7 +7,7 @@ use model::{Endpoint, EndpointId, FindingCode, Labels, Network, Subject};
 use policy::{Compiled, Direction, Identity};
 
 use crate::context::Context;
-use crate::diagnosis::findings;
+use crate::findings;
 use crate::managers::policy::impact::Member;
 use crate::managers::policy::{PolicyManager, identity, impact, suggestions};
 

@@ -11,14 +11,14 @@ use plan::nft::Table;
 use plan::port_filter::Role;
 use policy::{Compiled, Direction, Identity};
 
-use crate::Error;
 use crate::context::Context;
-use crate::endpoints::{persist, sandbox};
+use crate::interfaces::{protect, sandbox};
 use crate::managers::policy::identity;
 use crate::managers::policy::ruleset::Ruleset;
 use crate::nftables::Owner;
-use crate::port_filter::{Interface, PortId, protect};
+use crate::port_filter::{Interface, PortId};
 use crate::registry::Registry;
+use crate::{Error, persist};
 
 /// One ruleset for each isolated endpoint.
 #[derive(Default)]

@@ -7,8 +7,8 @@ use policy::Identity;
 
 use crate::managers::policy::identity;
 use crate::port_filter::PortId;
-use crate::reconcile::orphaned_links::OrphanedLink;
 use crate::registry::Registry;
+use crate::registry::orphaned_links::OrphanedLink;
 
 /// An overlay endpoint on any host.
 pub(super) struct Member {

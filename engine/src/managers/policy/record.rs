@@ -8,9 +8,8 @@ use policy::{MAX_COMBINATIONS, Policy};
 use serde::{Deserialize, Serialize};
 use store::{Entry, Txn};
 
-use crate::Error;
-use crate::context::system;
 use crate::schema::{self, POLICY};
+use crate::{Error, system};
 
 /// The maximum size of the record, in bytes. The rest of a transaction is left for keys and the store's epoch.
 const MAX_RECORD_BYTES: usize = store::MAX_BYTES - 16 * 1024;

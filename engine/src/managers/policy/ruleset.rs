@@ -11,11 +11,10 @@ use plan::port_filter::maps::{Changes, Key};
 use plan::port_filter::{Isolation, Rules};
 use policy::{Compiled, Direction, Identity, Tables};
 
-use crate::Error;
 use crate::context::Context;
-use crate::endpoints::{persist, sandbox};
-use crate::interfaces::namespaces;
+use crate::interfaces::{namespaces, sandbox};
 use crate::port_filter::{PortId, Subject};
+use crate::{Error, persist};
 
 /// The rules for ports that have the same peers. The kernel changes only in [`Self::commit`].
 pub(super) struct Ruleset {

@@ -7,19 +7,17 @@ use model::view::Finding;
 use model::{Endpoint, ErrorCode, FindingCode, Network};
 use plan::{LinkInfo, LinkTag};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
-use crate::docker::runtime_networks;
-use crate::docker::runtime_networks::DOCKER_NAME_LABEL;
-use crate::endpoints::sandbox;
-use crate::endpoints::sandbox::SandboxLinks;
-use crate::interfaces::namespaces;
+use crate::findings::AUTO_REPAIR_HINT;
+use crate::interfaces::sandbox::SandboxLinks;
+use crate::interfaces::{namespaces, sandbox};
 use crate::managers::policy::{PolicyManager, enforce, identity, lan_rulesets};
 use crate::managers::{Manager, SandboxNeed};
 use crate::nftables::Owner;
 use crate::port_filter::PortId;
+use crate::registry::runtime_networks;
+use crate::registry::runtimes::DOCKER_NAME_LABEL;
+use crate::{Error, findings};
 
 impl PolicyManager {
     pub(super) fn need(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {

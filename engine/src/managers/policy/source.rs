@@ -13,12 +13,11 @@ use policy::{Compiled, Peer, Policy, Subnets, internet};
 use store::{Entry, EventKind, Txn};
 
 use crate::Error;
-use crate::cluster::sync::trust;
 use crate::context::Context;
 use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::record::PolicyRecord;
-use crate::registry::Registry;
 use crate::registry::change::Change;
+use crate::registry::{Registry, trust};
 use crate::schema::{POLICY, access, keys};
 
 /// The name under which `explain` and `status` show the substitute for an invalid record.

@@ -18,8 +18,8 @@ pub(crate) use warnings::warnings;
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox::{self, SandboxLinks};
-use crate::interfaces::namespaces;
+use crate::interfaces::sandbox::SandboxLinks;
+use crate::interfaces::{namespaces, sandbox};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::nftables::Owner;
 use crate::registry::Registry;

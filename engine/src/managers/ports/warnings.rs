@@ -6,9 +6,9 @@ use model::{Endpoint, FindingCode, Network, PublishedPorts};
 use plan::{ObservedKind, ports};
 
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::endpoints::sandbox;
-use crate::endpoints::sandbox::SandboxLinks;
+use crate::findings;
+use crate::interfaces::sandbox;
+use crate::interfaces::sandbox::SandboxLinks;
 
 /// Reports the published ports that are not where their users may expect them. Runtimes show no warnings of plugins.
 pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {

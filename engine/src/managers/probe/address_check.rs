@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use model::{Driver, Endpoint, ErrorCode, MacAddr, MacvlanMode, Network};
 
 use crate::Error;
-use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
 use crate::managers::probe::lan_listener::{LanListener, Probe, REPLY_WAIT, Replies};
 use crate::managers::probe::{ProbeManager, lan_listener};
+use crate::registry::addresses::excluded_addresses;
 
 /// Minimum and maximum number of upcoming addresses to probe in advance.
 const MIN_LOOKAHEAD: usize = 3;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use model::view::Finding;
 use model::{FindingCode, LinkName, Network, NetworkId, Subject};
 
-use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
 use crate::managers::probe::lan_listener::{LanListener, Review};
 use crate::managers::probe::listeners::Task;
 use crate::managers::probe::{ProbeManager, address_check};
 use crate::registry::Registry;
+use crate::registry::addresses::excluded_addresses;
 use crate::registry::index::Key;
 
 /// Limit on tracked addresses. Above it, a listener caches only upcoming addresses, and background probing stops for a

@@ -11,10 +11,10 @@ use model::{Driver, Endpoint, EndpointId, FindingCode, MacAddr, MacvlanMode, Net
 
 use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::docker::runtime_networks;
 use crate::interfaces::lan;
 use crate::managers::probe::lan_listener::{LanListener, REPLY_WAIT, Replies, Review};
 use crate::managers::probe::{ProbeManager, listen};
+use crate::registry::runtime_networks;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between conflict reports for one endpoint.

@@ -9,11 +9,11 @@ use kernel::LanInterface;
 use model::{LinkName, Network};
 
 use crate::Error;
-use crate::addresses::state::excluded_addresses;
 use crate::context::Context;
 use crate::interfaces::lan;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::lan_listener::LanListener;
+use crate::registry::addresses::excluded_addresses;
 
 impl ProbeManager {
     /// Returns the network's listener if probing is enabled and the listener is open. Does not call the kernel.

@@ -4,13 +4,12 @@ use kernel::{ExportedRoute, KernelEvent};
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Subject};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::findings::AUTO_REPAIR_HINT;
 use crate::managers::route_export::{RouteExportManager, exported_endpoints, exporting_networks, missing_routes};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
+use crate::{Error, findings};
 
 impl Manager for RouteExportManager {
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {

@@ -14,11 +14,10 @@ use model::view::Finding;
 use model::{Endpoint, FindingCode, Network};
 use parking_lot::Mutex;
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::registry::Registry;
 use crate::registry::index::Key;
+use crate::{Error, findings};
 
 #[derive(Default)]
 pub(crate) struct RouteExportManager {

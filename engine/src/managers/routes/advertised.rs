@@ -13,8 +13,7 @@ use plan::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedKind, ObservedLink, Op, Route
 use super::apply;
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox;
-use crate::interfaces::namespaces;
+use crate::interfaces::{namespaces, sandbox};
 use crate::managers::Repair;
 
 /// Protects the subnets in the endpoint's sandbox, if any endpoint there accepts router advertisements.

@@ -15,8 +15,8 @@ use plan::{LinkTag, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::endpoints::sandbox::SandboxLinks;
 use crate::interfaces::namespaces;
+use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::routes::replies::Hairpins;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::nftables::Owner;

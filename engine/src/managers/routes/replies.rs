@@ -15,10 +15,9 @@ use plan::{LinkTag, ObservedKind, ObservedLink, Op, Route};
 use super::RouteManager;
 use crate::Error;
 use crate::context::Context;
-use crate::docker::host_gateway;
-use crate::endpoints::sandbox;
-use crate::interfaces::namespaces;
+use crate::interfaces::{namespaces, sandbox};
 use crate::nftables::Owner;
+use crate::registry::host_gateway;
 
 /// The contents of the host's table for [`replies::hairpins`].
 #[derive(Default)]

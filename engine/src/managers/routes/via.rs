@@ -8,7 +8,7 @@ use model::{Endpoint, FindingCode, Network, Subject};
 use plan::{LinkTag, ObservedLink};
 
 use crate::context::Context;
-use crate::diagnosis::findings;
+use crate::findings;
 use crate::interfaces::namespaces;
 
 /// Reports a missing gateway, and those of the local `endpoints` that can bypass it.

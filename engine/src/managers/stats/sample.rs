@@ -12,11 +12,12 @@ use model::traffic::{
 use model::{Endpoint, EndpointId, LinkName, Network, NetworkId};
 use plan::{LinkInfo, ObservedKind};
 
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::interfaces::namespaces;
 use crate::managers::stats::read::Source;
 use crate::managers::stats::{StatsManager, Traffic, read};
 use crate::registry::Registry;
+use crate::system;
 
 /// A sample is reused for this multiple of the time that it took, so that a busy client cannot keep a CPU busy.
 const REUSE_FACTOR: u32 = 50;

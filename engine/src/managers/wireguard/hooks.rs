@@ -4,14 +4,12 @@ use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Subject};
 
-use crate::cluster::sync::watch_scope::Subscription;
 use crate::context::Context;
-use crate::diagnosis::findings;
 use crate::interfaces::namespaces;
 use crate::managers::wireguard::{WireguardManager, kernel_peers, tunnel};
-use crate::managers::{Manager, Repair};
+use crate::managers::{Manager, Repair, Subscription};
 use crate::registry::change::Change;
-use crate::{Error, schema};
+use crate::{Error, findings, schema};
 
 impl Manager for WireguardManager {
     fn subscription(&self) -> Option<Subscription> {

@@ -6,15 +6,15 @@ use model::HostId;
 use plan::wireguard::{Device, PeerConfig, address, peer_changes};
 use store::EventKind;
 
-use crate::Error;
-use crate::addresses::state::overlay_hosts;
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::managers::wireguard::peer_hosts::Members;
 use crate::managers::wireguard::record;
 use crate::managers::wireguard::record::HostRecord;
+use crate::registry::addresses::overlay_hosts;
 use crate::registry::change::Change;
 use crate::schema::{self, host_addresses, keys};
+use crate::{Error, system};
 
 /// Applies one registry change to `members`. Returns whether the peers must be configured again.
 pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change) -> bool {

@@ -9,9 +9,9 @@ use model::{HostId, Timestamp};
 use plan::wireguard::{PrivateKey, PublicKey};
 use serde::{Deserialize, Serialize};
 
-use crate::context::{Context, system};
+use crate::context::Context;
 use crate::managers::wireguard::record;
-use crate::{Error, schema};
+use crate::{Error, schema, system};
 
 /// The age at which a key is replaced automatically: 30 days.
 const MAX_AGE_MS: u64 = 30 * 24 * 60 * 60 * 1000;

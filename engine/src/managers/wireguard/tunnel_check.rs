@@ -7,11 +7,10 @@ use model::view::Finding;
 use model::{FindingCode, HostId, Problem, Subject};
 use plan::wireguard::{Change, address};
 
-use crate::Error;
 use crate::context::Context;
-use crate::diagnosis::findings;
-use crate::diagnosis::findings::AUTO_REPAIR_HINT;
+use crate::findings::AUTO_REPAIR_HINT;
 use crate::managers::wireguard::{WireguardManager, kernel_peers, record, silence, tunnel};
+use crate::{Error, findings};
 
 impl WireguardManager {
     /// Warns if the tunnel uses wireguard-go.

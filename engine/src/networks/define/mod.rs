@@ -17,10 +17,10 @@ use model::{ErrorCode, Name, Network, NetworkSpec, Resolved, Runtime};
 use crate::Error;
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::docker::runtime_networks;
 use crate::managers::set::Managers;
 use crate::networks::define::history::Age;
 use crate::networks::{create, default_subnet, first_use, inspect, local_parent, parent, remove, update};
+use crate::registry::runtime_networks;
 
 /// The maximum number of checks for a network that is being created or removed concurrently.
 const MAX_ATTEMPTS: u32 = 200;

@@ -3,7 +3,6 @@
 //! The record is replaced in one conditional transaction, so concurrent updates are serialized and a crash leaves
 //! either version. An attach on another host is conditional on the same record, and retries with the new settings.
 
-pub(crate) mod pending_updates;
 pub(crate) mod rollout;
 mod safety;
 
@@ -13,19 +12,17 @@ use model::{ErrorCode, Name, NameKind, Network, NetworkId, Subject};
 use store::{Entry, Txn};
 
 use crate::addresses::kept;
-use crate::addresses::state::{learned_subnets, pools};
-use crate::cluster::epoch::epoch_keys::MAX_SHARED_OPERATIONS;
+use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
-use crate::docker::runtime_networks;
-use crate::endpoints::request;
 use crate::managers::host_access::own_address;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
-use crate::networks::{draft, inspect, origin};
-use crate::schema::{access, network, validate};
-use crate::{Error, schema};
+use crate::networks::{draft, inspect};
+use crate::registry::addresses::{learned_subnets, pools};
+use crate::registry::{pending_updates, runtime_networks};
+use crate::schema::{MAX_SHARED_OPERATIONS, access, network, origin, validate};
+use crate::{Error, request, schema, system};
 
 /// The maximum number of attempts when other hosts write the record concurrently.
 const MAX_ATTEMPTS: u32 = 64;

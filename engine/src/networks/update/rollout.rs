@@ -10,17 +10,16 @@ use model::{Endpoint, EndpointId, FindingCode, Network, NetworkId, Problem, Stag
 use plan::Op;
 use store::Txn;
 
+use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::context::{Context, system};
-use crate::endpoints::{persist, request, sandbox_setup};
 use crate::interfaces::{links, namespaces};
-use crate::managers::overlay;
 use crate::managers::set::Managers;
+use crate::managers::{overlay, sandbox_setup};
 use crate::networks::parent;
-use crate::networks::update::pending_updates::PendingUpdate;
+use crate::registry::pending_updates::PendingUpdate;
 use crate::schema::access;
-use crate::{Error, schema};
+use crate::{Error, persist, request, schema, system};
 
 /// How long Docker may take to configure an interface after moving it into a container, in milliseconds.
 const HANDOFF_SETUP_MS: u64 = 5000;

@@ -6,11 +6,10 @@ use std::net::IpAddr;
 use model::update::offline_option;
 use model::{Endpoint, EndpointId, Network, Runtime};
 
-use crate::addresses::state::pools;
 use crate::context::Context;
-use crate::docker::runtime_networks;
 use crate::interfaces::host_ip;
-use crate::networks::in_use;
+use crate::registry::addresses::pools;
+use crate::registry::{in_use, runtime_networks};
 use crate::schema::validate;
 use crate::{Error, schema};
 

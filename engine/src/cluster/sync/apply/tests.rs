@@ -3,15 +3,15 @@ use std::net::IpAddr;
 use model::{Attachment, Endpoint, EndpointId, Host, HostId, Network, NetworkId};
 use store::{Entry, Event, EventKind};
 
-use crate::addresses::{claim_record, hint_record};
 use crate::cluster::sync::apply::{SyncActions, adopt, apply};
-use crate::cluster::sync::watch_scope::{Listed, WatchSet};
+use crate::cluster::sync::watch_scope::Listed;
 use crate::registry::Registry;
 use crate::registry::phase::Phase;
+use crate::registry::watch_set::WatchSet;
 use crate::schema;
-use crate::schema::Removal;
 use crate::schema::network::network_json;
 use crate::schema::tests::network;
+use crate::schema::{Removal, claim_record, hint_record};
 
 fn local_host() -> HostId {
     HostId::from_entropy([1; 32])
