@@ -27,21 +27,6 @@ impl Pending {
         (Responder(sender), Pending(State::Waiting(receiver)))
     }
 
-    /// Makes [`wait`](Self::wait) call `hook` before it blocks. Has no effect unless the handle came directly from
-    /// [`channel`](Self::channel).
-    pub fn before_blocking(self, hook: impl FnOnce() + Send + 'static) -> Pending {
-        match self.0 {
-            State::Waiting(receiver) => Pending(State::Deferred(Box::new(move || {
-                if let Ok(outcome) = receiver.try_recv() {
-                    return outcome;
-                }
-                hook();
-                Pending(State::Waiting(receiver)).wait()
-            }))),
-            other => Pending(other),
-        }
-    }
-
     /// Applies `f` to the result when [`wait`](Self::wait) is called.
     pub fn then(self, f: impl FnOnce(Result<Commit, Error>) -> Result<Commit, Error> + Send + 'static) -> Pending {
         Pending(State::Deferred(Box::new(move || f(self.wait()))))

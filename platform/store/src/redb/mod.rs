@@ -22,9 +22,10 @@ use std::time::{Duration, Instant};
 use ::redb::{ReadTransaction, ReadableDatabase};
 use file::{Opened, Opener};
 use parking_lot::{Mutex, RwLock};
+use queue::Queue;
 use reopen::Handle;
 pub use snapshots::{Selection, Snapshots, damaged_files, open_or_recover};
-use writer::{Job, Work, WriteQueue};
+use writer::{Job, Work, Writer};
 
 use crate::history::History;
 use crate::lease::Leases;
@@ -37,7 +38,7 @@ use crate::{Capabilities, Entry, Error, Health, LeaseId, Pending, Store, Txn, Wa
 #[derive(Debug)]
 pub struct Redb {
     shared: Arc<Shared>,
-    writes: Arc<WriteQueue>,
+    queue: Arc<Queue>,
     writer: Option<JoinHandle<()>>,
 }
 
@@ -112,24 +113,24 @@ impl Redb {
             }),
         });
 
-        let writes = Arc::new(WriteQueue::new(Arc::clone(&shared), reopen));
+        let queue = Arc::new(Queue::default());
+        let jobs = Arc::clone(&queue);
+        let writer = Writer { shared: Arc::clone(&shared), reopen };
         let thread = std::thread::Builder::new().name("store-writer".to_owned());
-        let worker = Arc::clone(&writes);
-        let writer = thread.spawn(move || worker.run()).map_err(|error| Error::Unavailable {
+        let writer = thread.spawn(move || writer.run(&jobs)).map_err(|error| Error::Unavailable {
             operation: "start writer thread for store",
             object: name,
             reason: error.to_string(),
         })?;
-        Ok(Redb { shared, writes, writer: Some(writer) })
+        Ok(Redb { shared, queue, writer: Some(writer) })
     }
 
     fn send(&self, work: Work) -> Pending {
         let (responder, pending) = Pending::channel();
-        if !self.writes.queue.push(Job { work, responder: Some(responder) }) {
+        if !self.queue.push(Job { work, responder: Some(responder) }) {
             return Pending::ready(Err(Error::Closed));
         }
-        let writes = Arc::clone(&self.writes);
-        pending.before_blocking(move || writes.try_commit_inline())
+        pending
     }
 
     fn read<T>(
@@ -170,7 +171,7 @@ impl Store for Redb {
     fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
         let id = self.shared.leases.grant(ttl, Instant::now())?;
         // Wake the writer, because this lease may expire before its current deadline.
-        self.writes.queue.nudge();
+        self.queue.nudge();
         Ok(id)
     }
 
@@ -207,17 +208,11 @@ impl Store for Redb {
 
 impl Drop for Redb {
     fn drop(&mut self) {
-        self.writes.queue.close();
+        self.queue.close();
         if let Some(writer) = self.writer.take() {
             // If the writer panicked, there is nothing left to close.
             let _ = writer.join();
         }
-    }
-}
-
-impl std::fmt::Debug for WriteQueue {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WriteQueue").finish_non_exhaustive()
     }
 }
 

@@ -3,14 +3,12 @@
 //! Each durable commit costs a disk flush regardless of its size, so transactions that arrive during one commit are
 //! batched into the next. They are evaluated in order, with the same result as separate commits.
 //!
-//! A dedicated thread lets the commit overlap the submitter's own work. Waking an idle CPU takes 100-500 us in a VM, so
-//! a caller that starts waiting before that thread has begun performs the commit itself.
+//! Only the writer thread commits, which lets a commit overlap the submitter's own work.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::redb::Database;
-use parking_lot::Mutex;
 
 use super::Shared;
 use super::apply::{self, Applied};
@@ -37,12 +35,6 @@ pub(super) enum Work {
     ExpireLease(LeaseId),
 }
 
-/// The pending jobs and the writer that commits them. Any thread that locks the writer may commit.
-pub(super) struct WriteQueue {
-    pub(super) queue: Queue,
-    writer: Mutex<Writer>,
-}
-
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) reopen: Opener,
@@ -55,55 +47,23 @@ pub(super) struct Failure {
     pub(super) uncertain: Option<Applied>,
 }
 
-impl WriteQueue {
-    pub(super) fn new(shared: Arc<Shared>, reopen: Opener) -> WriteQueue {
-        let writer = Writer { shared, reopen };
-        WriteQueue { queue: Queue::default(), writer: Mutex::new(writer) }
-    }
-
-    /// Runs the writer thread until the queue is closed and drained.
-    pub(super) fn run(&self) {
-        loop {
-            let timeout = self.writer.lock().sleep_timeout();
-            let wakeup = self.queue.sleep(timeout);
-            let mut writer = self.writer.lock();
-            if wakeup == Wakeup::Shutdown {
-                return writer.close();
-            }
-
-            let due = writer.shared.leases.due(Instant::now());
+impl Writer {
+    /// Runs the writer thread until `queue` is closed and drained.
+    pub(super) fn run(mut self, queue: &Queue) {
+        while queue.sleep(self.sleep_timeout()) == Wakeup::Work {
+            let due = self.shared.leases.due(Instant::now());
             let mut jobs: Vec<Job> =
                 due.into_iter().map(|lease| Job { work: Work::ExpireLease(lease), responder: None }).collect();
-            jobs.extend(self.queue.take());
+            jobs.extend(queue.take());
             if jobs.is_empty() {
-                writer.reopen_if_closed();
+                self.reopen_if_closed();
             } else {
-                writer.commit(jobs);
+                self.commit(jobs);
             }
         }
+        self.close();
     }
 
-    /// Commits the queued jobs on the calling thread, unless the writer is busy or is batching a burst.
-    pub(super) fn try_commit_inline(&self) {
-        if self.queue.in_burst() {
-            return;
-        }
-        let Some(mut writer) = self.writer.try_lock() else { return };
-        let jobs = self.queue.take();
-        if jobs.is_empty() {
-            return;
-        }
-
-        let committed = writer.commit(jobs);
-        drop(writer);
-        if !committed {
-            // The writer thread must schedule a retry.
-            self.queue.nudge();
-        }
-    }
-}
-
-impl Writer {
     fn close(&self) {
         self.shared.history.close();
         let handle = std::mem::replace(&mut *self.shared.database.write(), Handle::failed("the store is closed"));
@@ -122,8 +82,8 @@ impl Writer {
         if self.shared.database.read().writable().is_ok() { until } else { until.min(RETRY_DELAY) }
     }
 
-    /// Commits a batch and sends each job its result. Returns `false` if the commit failed.
-    fn commit(&mut self, jobs: Vec<Job>) -> bool {
+    /// Commits a batch and sends each job its result.
+    fn commit(&mut self, jobs: Vec<Job>) {
         let (works, responders): (Vec<Work>, Vec<Option<Responder>>) =
             jobs.into_iter().map(|job| (job.work, job.responder)).unzip();
         let expiring: Vec<LeaseId> = works
@@ -147,7 +107,6 @@ impl Writer {
                         responder.send(outcome);
                     }
                 }
-                true
             }
             Err(error) => {
                 self.shared.leases.postpone(&expiring, Instant::now() + RETRY_DELAY);
@@ -155,7 +114,6 @@ impl Writer {
                 for responder in responders.into_iter().flatten() {
                     responder.send(Err(error.clone()));
                 }
-                false
             }
         }
     }
