@@ -666,15 +666,6 @@ impl Engine {
         audit::gc(&self.cx, &self.managers, dry_run)
     }
 
-    /// Audits the store and the kernel without repairing them, and returns the findings that are then on the board.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the kernel or a store cannot be read.
-    pub fn check(&self) -> Result<Vec<Finding>, Error> {
-        check::check(&self.cx, &self.managers)
-    }
-
     /// Returns the risks that do not affect traffic yet, such as probable mistakes in the definition of a network.
     pub fn warnings(&self) -> Vec<Finding> {
         check::warnings(&self.cx, &self.managers)

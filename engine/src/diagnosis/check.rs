@@ -15,7 +15,6 @@ use crate::endpoints::failed_starts::FailedStarts;
 use crate::endpoints::{evicted, orphans};
 use crate::integrity::scan;
 use crate::interfaces::drift;
-use crate::managers::board::outcome::Outcome;
 use crate::managers::board::test_names;
 use crate::managers::set::Managers;
 use crate::managers::{dns, port_filter, ports, route_export};
@@ -26,15 +25,6 @@ use crate::reconcile::claim_audit::ClaimSource;
 use crate::reconcile::{claim_audit, intents, repair};
 use crate::views::hosts;
 use crate::{Error, findings, persist};
-
-/// Runs both audits, records them on the board, and returns its findings.
-pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
-    let started = Instant::now();
-    // The records come first, because reading them may reveal an outage, which the host's audit reports.
-    managers.board.record(cx, test_names::RECORDS, "", started, Outcome::Audited(audit_records(cx, managers)?));
-    managers.board.record(cx, test_names::CONFIGURATION, "", started, Outcome::Audited(audit_host(cx, managers)?));
-    Ok(managers.board.findings(cx))
-}
 
 /// Compares this host's records with its kernel, without reading the shared store.
 pub(crate) fn audit_host(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
 use model::request::{ConnectRequest, EndpointSpec, Target};
+use model::view::Finding;
 use model::{Endpoint, Network, NetworkSpec};
 use store::Store;
 use store::fake::FaultyStore;
@@ -20,6 +21,8 @@ use crate::docker::handoff::RuntimeEndpoint;
 use crate::endpoints::detach;
 use crate::interfaces::namespaces;
 use crate::managers::Manager;
+use crate::managers::board::outcome::Outcome;
+use crate::managers::board::test_names::{CONFIGURATION, RECORDS};
 use crate::schema::CLAIMS;
 use crate::start::start_engine;
 
@@ -113,6 +116,14 @@ impl TestHost {
         self.engine.bind_network(&request).unwrap();
         self.engine.create_endpoint(&id, &endpoint, &RuntimeEndpoint::default()).unwrap();
         endpoint
+    }
+
+    /// Records both audits on the board, as the first stages of `trunkline check` do, and returns its findings.
+    pub(crate) fn audit(&self) -> Vec<Finding> {
+        let diagnosis = self.engine.diagnosis();
+        diagnosis.record(RECORDS, "", Instant::now(), Outcome::Audited(diagnosis.audit_records().unwrap()));
+        diagnosis.record(CONFIGURATION, "", Instant::now(), Outcome::Audited(diagnosis.audit_host().unwrap()));
+        diagnosis.findings()
     }
 
     pub(crate) fn detach(&self, endpoint: &Endpoint) {

@@ -8,6 +8,7 @@ use testkit::until;
 use trunkline_engine::{RuntimeEndpoint, RuntimeNetwork};
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::Cluster;
 use crate::fixture::spec;
 
@@ -140,7 +141,7 @@ fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
         a.kernel.flush_rules();
         until("the rules are restored", || a.kernel.host_rules("trunkline-egress").is_some());
     }
-    let degraded = || a.engine().check().unwrap().iter().map(|f| f.code).collect::<Vec<_>>();
+    let degraded = || audit(&a.engine()).iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
     a.kernel.block_forwarding(&["dropped by a foreign chain"]);
     until("check reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);

@@ -4,6 +4,7 @@ use model::{ErrorCode, FindingCode, HostId};
 use store::Txn;
 use testkit::until;
 
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, Condition, TestHost};
 
 fn id(host: &TestHost) -> HostId {
@@ -86,8 +87,7 @@ fn clone_that_started_without_the_store_is_reported() {
     clone.connection.set(Condition::Disconnected);
     clone.start();
     clone.reconnect_store();
-    let reports =
-        |host: &TestHost| host.engine().check().unwrap().iter().any(|f| f.code == FindingCode::DuplicateHostId);
+    let reports = |host: &TestHost| audit(&host.engine()).iter().any(|f| f.code == FindingCode::DuplicateHostId);
     until!(reports(original) || reports(clone));
     until("the clone takes a new ID, as the hint says", || {
         clone.power_off();

@@ -3,6 +3,7 @@
 use model::request::EndpointSpec;
 use testkit::until;
 
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, TestHost};
 
 const NET: &[&str] = &["10.9.0.0/24"];
@@ -168,7 +169,7 @@ fn newer_endpoint_is_detached_when_an_address_was_assigned_twice() {
     a.attach_as("n", "c1", requested).unwrap();
     b.start();
     until("the newer endpoint is detached", || a.local_endpoints().len() == 1 && a.links_in("c1").is_empty());
-    assert!(a.engine().check().unwrap().iter().any(|found| found.code == model::FindingCode::EndpointEvicted));
+    assert!(audit(&a.engine()).iter().any(|found| found.code == model::FindingCode::EndpointEvicted));
     a.kernel.destroy_namespace(&a.kernel_namespace("c1").unwrap());
     await_recovery(&cluster, 3);
     assert!(cluster.hosts[2].has_peer("n", &d0));

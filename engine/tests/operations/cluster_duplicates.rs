@@ -5,6 +5,7 @@ use model::view::HostState;
 use store::Txn;
 use testkit::until;
 
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, TestHost};
 
 #[test]
@@ -16,7 +17,7 @@ fn duplicate_names_and_addresses_are_reported() {
         ("other", 2, FindingCode::DuplicateHostAddress, "192.168.56.12"),
     ] {
         let duplicate = TestHost::named(name, number, &cluster.server);
-        let finding = |host: &TestHost| host.engine().check().unwrap().into_iter().find(|found| found.code == code);
+        let finding = |host: &TestHost| audit(&host.engine()).into_iter().find(|found| found.code == code);
         for host in [observer, &duplicate] {
             until("the duplicate is reported", || finding(host).is_some_and(|found| found.problem.contains(detail)));
         }

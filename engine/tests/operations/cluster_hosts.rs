@@ -11,6 +11,7 @@ use testkit::until;
 use trunkline_engine::{Gossip, Kind, StoreMonitor};
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, Condition, TTL, TestHost};
 use crate::fixture::queries;
 
@@ -67,7 +68,7 @@ fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     until("the peer entries of b are restored", || a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
     a.kernel.set_answering(b.vtep, false);
     until("b is failed again", || status(a, b) == Some(HostState::Failed));
-    let found = a.engine().check().unwrap();
+    let found = audit(&a.engine());
     assert!(found.iter().any(|found| found.code == FindingCode::HostUnreachable && found.name == b.name), "{found:?}");
     let error = a.engine().remove_network("n").unwrap_err();
     assert_error(
@@ -133,7 +134,7 @@ fn silent_client_is_a_fault_only_if_it_has_containers() {
     server.stop();
     laptop.stop();
     until!(status(member, server) == Some(HostState::Failed) && status(member, laptop) == Some(HostState::Stopped));
-    let found = member.engine().check().unwrap();
+    let found = audit(&member.engine());
     assert_eq!(Vec::from_iter(found.iter().map(|finding| &finding.name)), [&server.name]);
 }
 
@@ -151,7 +152,7 @@ fn clean_shutdown_is_a_fault_only_for_hosts_that_shared_a_network() {
         drop(engine);
         laptop.stop();
     };
-    let reports = |host: &TestHost| host.engine().check().unwrap().iter().any(|found| found.name == laptop.name);
+    let reports = |host: &TestHost| audit(&host.engine()).iter().any(|found| found.name == laptop.name);
 
     shut_down(None);
     for host in [user, bystander] {
@@ -216,7 +217,7 @@ fn hosts_get_time_to_reregister_after_outage() {
     a.disconnect_store();
     b.disconnect_store();
     // `check` reports the outage immediately.
-    assert!(a.engine().check().unwrap().iter().any(|found| found.code == FindingCode::StoreUnreachable));
+    assert!(audit(&a.engine()).iter().any(|found| found.code == FindingCode::StoreUnreachable));
     until!(a.connection.stored(&format!("host/{}/", d0.host)).is_empty());
     assert!(a.has_peer("n", &d0));
     a.reconnect_store();
@@ -265,7 +266,7 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     cluster.assert_claims();
     // The container is reported for as long as it runs without its interface, even after a restart of the daemon.
     b.restart();
-    let codes = || b.engine().check().unwrap().iter().map(|finding| finding.code).collect::<Vec<_>>();
+    let codes = || audit(&b.engine()).iter().map(|finding| finding.code).collect::<Vec<_>>();
     until("check reports the container", || codes() == [model::FindingCode::EndpointEvicted]);
     b.kernel.destroy_namespace(&d0.namespace);
     until("check reports no findings", || cluster.hosts.iter().all(|h| h.findings().is_empty()));

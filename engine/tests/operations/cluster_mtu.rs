@@ -4,6 +4,7 @@ use model::{ErrorCode, FindingCode};
 use testkit::until;
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::Cluster;
 use crate::fixture::spec;
 
@@ -26,7 +27,7 @@ fn mtu_mismatch_is_reported_until_fixed() {
     let warnings_on = |host: &crate::fixture::cluster::TestHost| host.engine().network("n").unwrap().warnings;
     assert_eq!((warnings_on(a), warnings_on(c), warnings_on(b)), (warnings.clone(), warnings, vec![]));
     // A host with no endpoints on the overlay reports no finding.
-    let degraded = || a.engine().check().unwrap().into_iter().map(|f| f.code).collect::<Vec<_>>();
+    let degraded = || audit(&a.engine()).into_iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((degraded(), a.findings()), (vec![], vec![]));
     a.attach("n", "c0").unwrap();
     assert_eq!(degraded(), [FindingCode::MtuMismatch]);

@@ -11,6 +11,7 @@ use testkit::until;
 use trunkline_engine::{Gossip, RuntimeEndpoint, RuntimeNetwork, promote_store};
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, Condition, Server, TestHost};
 use crate::fixture::{queries, spec};
 
@@ -55,7 +56,7 @@ fn state(host: &TestHost) -> &'static str {
 }
 
 fn codes(host: &TestHost) -> Vec<FindingCode> {
-    host.engine().check().unwrap().into_iter().map(|found| found.code).collect()
+    audit(&host.engine()).into_iter().map(|found| found.code).collect()
 }
 
 fn await_epoch(host: &TestHost, number: u64) {

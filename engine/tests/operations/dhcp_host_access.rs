@@ -9,6 +9,7 @@ use model::FindingCode;
 use testkit::until;
 
 use crate::dhcp::{DHCP, add_dhcp_server, join};
+use crate::fixture::audit::audit;
 use crate::fixture::{TestEngine, spec};
 
 fn with_host_access(fixture: &TestEngine) -> Arc<Mutex<Server>> {
@@ -34,7 +35,7 @@ fn routes(fixture: &TestEngine) -> Vec<String> {
 }
 
 fn codes(fixture: &TestEngine) -> Vec<FindingCode> {
-    fixture.engine.check().unwrap().iter().map(|finding| finding.code).collect()
+    audit(&fixture.engine).iter().map(|finding| finding.code).collect()
 }
 
 #[test]

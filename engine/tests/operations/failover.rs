@@ -6,6 +6,7 @@ use model::{ErrorCode, FindingCode};
 use testkit::until;
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
 
@@ -59,7 +60,7 @@ fn address_moves_and_returning_host_gives_it_up() {
             old.start()
         }
         until!(old.links_in("old").is_empty() && old.local_endpoints().is_empty());
-        until!(old.engine().check().unwrap().iter().any(|found| found.code == FindingCode::EndpointEvicted));
+        until!(audit(&old.engine()).iter().any(|found| found.code == FindingCode::EndpointEvicted));
         assert_eq!(new.local_endpoints().len(), 1, "{driver} {ip:?} {mac:?}");
         cluster.assert_claims();
     }

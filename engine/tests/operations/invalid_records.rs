@@ -12,6 +12,7 @@ use store::{Store, Txn};
 use testkit::until;
 use trunkline_engine::{Caller, PoolRequest, RuntimeEndpoint, RuntimeNetwork};
 
+use crate::fixture::audit::audit;
 use crate::fixture::{TestEngine, spec};
 
 /// Parseable but invalid values: part of a key, a JSON pointer, and the new string.
@@ -115,14 +116,7 @@ impl Host {
     }
 
     fn reported(&self) -> Vec<String> {
-        self.fixture
-            .engine
-            .check()
-            .unwrap()
-            .into_iter()
-            .filter(|f| f.object == model::Subject::Record)
-            .map(|f| f.name)
-            .collect()
+        audit(&self.fixture.engine).into_iter().filter(|f| f.object == model::Subject::Record).map(|f| f.name).collect()
     }
 }
 

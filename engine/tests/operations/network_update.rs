@@ -11,6 +11,7 @@ use testkit::until;
 use trunkline_engine::{DOCKER_IPAM_LABEL, Engine, Error, PoolRequest, RuntimeNetwork};
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::faults::{Component, Fault, arm, count, disarm};
 use crate::fixture::{TestEngine, path, spec};
@@ -372,7 +373,7 @@ fn host_access_enabled_elsewhere_needs_permission() {
     until("the hosts react", || has_host_access(on_lan.host_links()) && is_refused());
     assert!(has_host_access(a.host_links()));
     assert!(!has_host_access(other.host_links()));
-    let finding = other.engine().check().unwrap().remove(0);
+    let finding = audit(&other.engine()).remove(0);
     assert!(finding.code == FindingCode::UpdateIncomplete, "{finding:?}");
     assert!(finding.message().contains("--host-access"), "{finding:?}");
     update(&other.engine(), "opt:host_access=false").unwrap();

@@ -11,6 +11,7 @@ use testkit::until;
 use trunkline_engine::Kind;
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::{TestEngine, spec};
 
 const NET: &[&str] = &["192.168.1.0/24"];
@@ -437,7 +438,7 @@ fn check_reports_unreachable_gateway() {
         request.gateways = vec![gateway.into()];
         fixture.create(&request).unwrap();
     }
-    let findings = fixture.engine.check().unwrap();
+    let findings = audit(&fixture.engine);
     let of =
         |name: &str| findings.iter().find(|finding| finding.name == name).and_then(|finding| finding.hint.as_deref());
     assert!(findings.iter().all(|finding| finding.code == FindingCode::GatewayUnreachable), "{findings:?}");
@@ -447,7 +448,7 @@ fn check_reports_unreachable_gateway() {
     // A gateway outside the host's subnet is a problem once a container depends on it.
     fixture.sandbox("c1");
     fixture.connect("sibling", "c1", EndpointSpec::default()).unwrap();
-    assert!(fixture.engine.check().unwrap().iter().any(|finding| finding.name == "sibling"));
+    assert!(audit(&fixture.engine).iter().any(|finding| finding.name == "sibling"));
 }
 
 /// Docker and CNI cannot show the warnings that creating a network returns.
@@ -481,7 +482,7 @@ fn mistakes_are_reported_at_creation_and_afterward() {
     fixture.connect("over", "c1", EndpointSpec::default()).unwrap();
     fixture.kernel().add_host_address("eth1", "10.7.0.200/24".parse().unwrap());
     fixture.kernel().add_host_route("eth1", default("10.7.0.254"));
-    assert!(fixture.engine.check().unwrap().iter().any(|finding| finding.code == FindingCode::OverlayCoversLan));
+    assert!(audit(&fixture.engine).iter().any(|finding| finding.code == FindingCode::OverlayCoversLan));
 }
 
 #[test]
@@ -519,7 +520,7 @@ fn network_recovers_when_parent_reappears() {
     fixture.kernel().remove_host_link("eth0");
     until("the network is degraded", || fixture.engine.network("n").unwrap().health != Health::Ready);
     until("the endpoint has lost its link", || fixture.links_in(&sandbox).is_empty());
-    assert_eq!(fixture.engine.check().unwrap().iter().filter(|f| f.object == Subject::Parent).count(), 1);
+    assert_eq!(audit(&fixture.engine).iter().filter(|f| f.object == Subject::Parent).count(), 1);
     assert!(fixture.engine.status().degraded.iter().any(|finding| finding.code == FindingCode::ParentMissing));
     fixture.kernel().add_physical("eth0");
     until("the endpoint's link is re-created", || fixture.links_in(&sandbox) == ["eth0"]);

@@ -7,6 +7,7 @@ use model::update::NetworkUpdate;
 use testkit::until;
 use trunkline_engine::Caller;
 
+use crate::fixture::audit::audit;
 use crate::fixture::{TestEngine, spec};
 use crate::lost_parent::connect_docker;
 
@@ -35,7 +36,7 @@ fn exported(fixture: &TestEngine) -> Vec<String> {
 }
 
 fn codes(fixture: &TestEngine) -> Vec<FindingCode> {
-    [fixture.engine.check().unwrap(), fixture.engine.warnings()].concat().iter().map(|finding| finding.code).collect()
+    [audit(&fixture.engine), fixture.engine.warnings()].concat().iter().map(|finding| finding.code).collect()
 }
 
 /// Restarts the engine, and returns how many routes it added or removed.
@@ -123,7 +124,7 @@ fn check_reports_missing_and_stale_routes_until_the_audit() {
     {
         fixture.kernel().set_exported(stale, true).unwrap();
     }
-    let findings = fixture.engine.check().unwrap();
+    let findings = audit(&fixture.engine);
     assert_eq!(codes(&fixture), [FindingCode::ConfigurationDrift; 4]);
     let subjects = Vec::from_iter(findings.iter().map(|finding| finding.object.as_str()));
     assert_eq!(subjects, ["endpoint", "host", "host", "host"]);

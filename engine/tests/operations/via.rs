@@ -6,6 +6,7 @@ use testkit::until;
 use trunkline_engine::{DOCKER_IPAM_LABEL, RuntimeNetwork};
 
 use crate::assert_error;
+use crate::fixture::audit::audit;
 use crate::fixture::cluster::Cluster;
 use crate::fixture::{TestEngine, spec};
 
@@ -22,7 +23,7 @@ fn gateway_moves_between_hosts_and_its_address_is_never_allocated() {
     let clients = Vec::from_iter((0..6).filter_map(|n| near.attach("n", &format!("c{n}")).ok()));
     assert_eq!(clients.len(), 4);
     assert_eq!(clients[0].routes[0].gateway, "10.9.0.2".parse().ok());
-    let is_missing = || near.engine().check().unwrap().iter().any(|it| it.code == FindingCode::GatewayContainerMissing);
+    let is_missing = || audit(&near.engine()).iter().any(|it| it.code == FindingCode::GatewayContainerMissing);
     for host in [far, near, far] {
         until!(is_missing());
         cluster.await_sync();

@@ -68,7 +68,8 @@ fn start(run_dir: &Path, entries: &[(String, String)]) -> Result<(), Error> {
     let config = EngineConfig { audit_interval: Duration::from_secs(3600), ..EngineConfig::new(run_dir) };
     let engine = Engine::open(config, kernel.clone(), Arc::new(store))?;
     let _ = (engine.networks(), engine.endpoints(), engine.sandboxes(), engine.status());
-    for result in [engine.check(), engine.gc(true), engine.gc(false)] {
+    let diagnosis = engine.diagnosis();
+    for result in [diagnosis.audit_records(), diagnosis.audit_host(), engine.gc(true), engine.gc(false)] {
         if let Err(error) = result {
             check_message(error);
         }

@@ -22,7 +22,7 @@ fn with_container(driver: &str, options: &[(&str, &str)]) -> (TestHost, Network)
 }
 
 fn codes(host: &TestHost) -> Vec<FindingCode> {
-    host.engine.check().unwrap().iter().map(|finding| finding.code).collect()
+    host.audit().iter().map(|finding| finding.code).collect()
 }
 
 #[test]

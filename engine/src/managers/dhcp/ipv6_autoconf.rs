@@ -353,7 +353,7 @@ mod tests {
         host.kernel.advertise(&Advertised { addresses: slaac, managed: true, has_router: true, routes: Vec::new() });
         assert_eq!(advertised(&host, &endpoint), ["fd00:1::5/64", "fd00:1::9/128"]);
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24", "fd00:1::9/128"]);
-        assert!(host.engine.check().unwrap().is_empty());
+        assert!(host.audit().is_empty());
 
         // The lease survives a restart and is renewed after half its lifetime.
         server.lock().unwrap().received.clear();

@@ -424,7 +424,7 @@ pub(crate) mod tests {
         let problem = renew_at_age(&host, &endpoint, 3601).1.unwrap();
         assert_eq!(problem.code, FindingCode::DhcpLeaseExpired);
         assert!(problem.reason.contains("10.9.0.100/24"), "{problem:?}");
-        let is_reported = || host.engine.check().unwrap().iter().any(|finding| finding.code == problem.code);
+        let is_reported = || host.audit().iter().any(|finding| finding.code == problem.code);
         assert!(is_reported());
         // The expiry is also reported for Docker endpoints.
         let handoff = model::Handoff {
@@ -489,6 +489,6 @@ pub(crate) mod tests {
             restart_at_lease_age(&mut host, &endpoint, &server, seconds);
             assert_eq!(host.addresses(&endpoint), [address]);
         }
-        assert!(host.engine.check().unwrap().is_empty());
+        assert!(host.audit().is_empty());
     }
 }

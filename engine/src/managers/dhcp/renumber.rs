@@ -264,7 +264,7 @@ mod tests {
         assert!(!registry.addresses.has_claim(network, [10, 9, 0, 100].into()));
         assert!(registry.addresses.has_claim(network, [10, 9, 0, 101].into()));
         drop(registry);
-        assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
+        assert_eq!(host.audit(), []);
     }
 
     #[test]
@@ -324,10 +324,10 @@ mod tests {
         let endpoint = EndpointSpec { options, ..Default::default() };
         let view = host.engine.connect("n", &ConnectRequest { target, endpoint, define: None }).unwrap();
         let endpoint = host.engine.cx.registry.lock().endpoints.get(&view.id).unwrap().clone();
-        assert_eq!(host.engine.check().unwrap(), []);
+        assert_eq!(host.audit(), []);
         reassign_address(&server);
         renew_at_age(&host, &endpoint, 1801);
-        assert_eq!(host.engine.check().unwrap()[0].code, model::FindingCode::DhcpAddressRefused);
+        assert_eq!(host.audit()[0].code, model::FindingCode::DhcpAddressRefused);
     }
 
     #[test]

@@ -266,7 +266,7 @@ mod tests {
         let next = host.attach(&network, "next");
         assert_eq!(host.addresses(&next), ["10.8.0.101/24"]);
         assert_eq!(test_host::claims(&*host.engine.cx.store).unwrap().len(), 2);
-        assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
+        assert_eq!(host.audit(), []);
     }
 
     #[test]
@@ -276,14 +276,14 @@ mod tests {
         let (lease, problem) = renew_at_age(&host, &endpoint, 1801);
         assert_eq!((lease.address.to_string(), problem), ("10.9.0.100/23".into(), None));
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/23"]);
-        assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
+        assert_eq!(host.audit(), []);
         // A new endpoint can get an address in the added range.
         server.lock().unwrap().pool = vec![[10, 9, 1, 5].into()];
         let network = host.engine.cx.registry.lock().network("n").unwrap().clone();
         let next = host.attach(&network, "next");
         assert_eq!(host.addresses(&next), ["10.9.1.5/23"]);
         assert_eq!(subnets(&host), ["10.9.1.0/24", "10.9.0.0/24"]);
-        assert!(host.engine.check().unwrap().is_empty(), "{:?}", host.engine.check());
+        assert_eq!(host.audit(), []);
         host.detach(&endpoint);
         host.detach(&next);
         assert!(test_host::claims(&*host.engine.cx.store).unwrap().is_empty());

@@ -213,6 +213,6 @@ mod tests {
         let mut segments = host.engine.managers.multicast.segments.lock();
         segments.get_mut(&network.id).unwrap().snooping = Some(Snooping { snooper, mdb: None, may_bypass: false });
         drop(segments);
-        assert!(host.engine.check().unwrap().iter().any(|finding| finding.code == FindingCode::MulticastOverload));
+        assert!(host.audit().iter().any(|finding| finding.code == FindingCode::MulticastOverload));
     }
 }

@@ -83,13 +83,13 @@ fn lease_is_kept_and_reported_until_a_server_responds_in_the_parents_new_subnet(
     home.await_failed_confirmation();
     assert_eq!(home.addresses(), OLD);
 
-    let findings = home.host.engine.check().unwrap();
+    let findings = home.host.audit();
     assert_eq!(Vec::from_iter(findings.iter().map(|finding| finding.code)), [FindingCode::DhcpSubnetChanged]);
     assert!(!findings[0].message().contains("--subnet"), "{findings:?}");
 
     *home.router.lock() = router(8);
     until!(home.addresses() == NEW);
-    until!(home.host.engine.check().unwrap().is_empty());
+    until!(home.host.audit().is_empty());
 }
 
 #[test]
