@@ -1,6 +1,6 @@
 //! Serves the calls to Docker's plugins, which [`crate::relay`] passes to the API socket.
 
-mod client;
+pub(crate) mod client;
 mod configuration;
 pub(crate) mod describe;
 mod directory;
@@ -11,7 +11,7 @@ pub(crate) mod inventory;
 mod lost;
 pub(crate) mod names;
 mod notes;
-mod objects;
+pub(crate) mod objects;
 pub(crate) mod podman;
 mod recreate;
 mod starting;

@@ -60,6 +60,8 @@ mod worker;
 
 pub use app::router;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};
+pub use docker::client::Client as DockerClient;
+pub use docker::objects::{ContainerSummary, NetworkSummary};
 pub use engine::{check_store_format, describe_unique_key, is_in_use, is_shared_record, promote_store, validate_write};
 pub use error::Error;
 pub use relay::{RelayFlags, run_relay};

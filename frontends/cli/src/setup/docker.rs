@@ -1,19 +1,18 @@
 //! Manages Docker's network through the socket that the daemon uses. The `docker` command may point at another host.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
+use ::daemon::{DockerClient, NetworkSummary};
 use api::Method;
 use ipnet::IpNet;
 use model::view::NetworkView;
 use model::{ErrorCode, Installation};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::runtime::{self, Presence, Runtime, RuntimeNetwork};
 use super::{image, service};
@@ -31,7 +30,7 @@ const CONFIGURED_FIELDS: [&str; 6] = ["IPAMConfig", "Links", "Aliases", "MacAddr
 /// A running Docker Engine.
 #[derive(Debug, Clone)]
 pub(super) struct Docker {
-    socket: PathBuf,
+    client: Arc<DockerClient>,
     needs_subnet: bool,
 }
 
@@ -59,42 +58,6 @@ struct Component {
     name: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Network {
-    id: String,
-    name: String,
-    driver: String,
-    options: Option<BTreeMap<String, String>>,
-    #[serde(rename = "IPAM", default)]
-    ipam: Value,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Container {
-    id: String,
-    /// Only listings have this field.
-    #[serde(default)]
-    names: Vec<String>,
-    #[serde(default)]
-    host_config: Value,
-    network_settings: Option<NetworkSettings>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct NetworkSettings {
-    networks: Option<BTreeMap<String, Map<String, Value>>>,
-}
-
-impl Container {
-    /// Returns the container's endpoints by network name.
-    fn endpoints(&self) -> impl Iterator<Item = (&String, &Map<String, Value>)> {
-        self.network_settings.iter().filter_map(|settings| settings.networks.as_ref()).flatten()
-    }
-}
-
 impl Docker {
     /// Looks for Docker. Fails if the daemon's configuration, which names the socket, is invalid.
     pub(super) fn find() -> Result<Presence, Error> {
@@ -104,11 +67,11 @@ impl Docker {
             return Ok(stopped(&socket));
         }
 
-        let docker = Self { socket, needs_subnet: false };
-        let version: Version = match docker.send(&Method::GET, "/version", &Value::Null) {
+        let client = Arc::new(DockerClient::with_timeout(socket.clone(), TIMEOUT));
+        let version: Version = match client.get("/version") {
             Ok(version) => version,
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-                return Ok(if runtime::is_on_path("dockerd") { stopped(&docker.socket) } else { Presence::Absent });
+                return Ok(if runtime::is_on_path("dockerd") { stopped(&socket) } else { Presence::Absent });
             }
             Err(error) => return Ok(Presence::Unusable(format!("Docker does not respond: {error}"))),
         };
@@ -119,16 +82,15 @@ impl Docker {
         }
         let major = version.version.split('.').next().and_then(|major| major.parse::<u32>().ok());
         let needs_subnet = major.is_none_or(|major| major < ANY_ADDRESS_VERSION);
-        Ok(Presence::Usable(Runtime::Docker(Self { needs_subnet, ..docker })))
+        Ok(Presence::Usable(Runtime::Docker(Self { client, needs_subnet })))
     }
 
     pub(super) fn networks(&self) -> Result<Vec<RuntimeNetwork>, Error> {
-        let listed: Vec<Network> = self.get("/networks").map_err(failed("list Docker's networks"))?;
         let mut networks = Vec::new();
-        for Network { id, name, driver, options, ipam } in listed {
-            let pools = ipam["Config"].as_array().into_iter().flatten();
-            let subnets = pools.filter_map(|pool| pool["Subnet"].as_str()?.parse().ok()).collect();
-            networks.push(RuntimeNetwork { id, name, driver, options: options.unwrap_or_default(), subnets });
+        for network in self.client.networks().map_err(failed("list Docker's networks"))? {
+            let subnets = network.subnets();
+            let NetworkSummary { id, name, driver, options, .. } = network;
+            networks.push(RuntimeNetwork { id, name, driver, options, subnets });
         }
         Ok(networks)
     }
@@ -149,7 +111,7 @@ impl Docker {
             "IPAM": { "Driver": "trunkline", "Config": pools },
             "Options": { "network": network.name },
         });
-        match self.send::<Value>(&Method::POST, "/networks/create", &definition) {
+        match self.client.exchange(&Method::POST, "/networks/create", definition.to_string().as_bytes()) {
             Ok(_) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let message =
@@ -161,8 +123,8 @@ impl Docker {
     }
 
     pub(super) fn remove_network(&self, name: &str) -> Result<(), Error> {
-        let removed = self.send(&Method::DELETE, &format!("/networks/{name}"), &Value::Null);
-        removed.map_err(failed(&format!("remove Docker network {name}")))
+        let removed = self.client.exchange(&Method::DELETE, &format!("/networks/{name}"), &[]);
+        removed.map(drop).map_err(failed(&format!("remove Docker network {name}")))
     }
 
     /// Imports the test image from `archive`, starts the container `name` from it, and returns its process ID.
@@ -170,7 +132,7 @@ impl Docker {
         // An earlier run may have been killed.
         self.remove_service(name)?;
         let import = format!("/images/create?fromSrc=-&repo={}", image::NAME);
-        self.exchange(&Method::POST, &import, archive).map_err(failed("import the test image into Docker"))?;
+        self.client.exchange(&Method::POST, &import, archive).map_err(failed("import the test image into Docker"))?;
 
         let definition = json!({
             "Image": image::NAME,
@@ -182,16 +144,20 @@ impl Docker {
     }
 
     fn run(&self, name: &str, definition: &Value) -> io::Result<u32> {
-        self.send::<Value>(&Method::POST, &format!("/containers/create?name={name}"), definition)?;
-        self.exchange(&Method::POST, &format!("/containers/{name}/start"), &[])?;
-        let details: Value = self.get(&format!("/containers/{name}/json"))?;
+        self.client.exchange(
+            &Method::POST,
+            &format!("/containers/create?name={name}"),
+            definition.to_string().as_bytes(),
+        )?;
+        self.client.exchange(&Method::POST, &format!("/containers/{name}/start"), &[])?;
+        let details: Value = self.client.get(&format!("/containers/{name}/json"))?;
         Ok(u32::deserialize(&details["State"]["Pid"])?)
     }
 
     /// Removes the container `name` and the test image, if they exist.
     pub(super) fn remove_service(&self, name: &str) -> Result<(), Error> {
         for path in [format!("/containers/{name}?force=true"), format!("/images/{}?force=true", image::NAME)] {
-            if let Err(error) = self.exchange(&Method::DELETE, &path, &[])
+            if let Err(error) = self.client.exchange(&Method::DELETE, &path, &[])
                 && error.kind() != ErrorKind::NotFound
             {
                 return Err(failed(&format!("remove Docker container {name} and its image"))(error));
@@ -202,25 +168,23 @@ impl Docker {
 
     /// Lists the containers that were on a network called `name` that is not among the current `networks`.
     pub(super) fn stranded_containers(&self, name: &str, networks: &[RuntimeNetwork]) -> Result<Vec<Stranded>, Error> {
-        let containers: Vec<Container> =
-            self.get("/containers/json?all=true").map_err(failed("list Docker's containers"))?;
+        let all = true;
+        let containers = self.client.containers(all).map_err(failed("list Docker's containers"))?;
 
         let mut stranded = Vec::new();
         for container in containers {
             let mut removed = Vec::new();
             let mut is_bound_by_id = false;
-            for (network, endpoint) in container.endpoints() {
-                // A container that has never run may have only the network's name.
-                let id = endpoint.get("NetworkID").and_then(Value::as_str).unwrap_or_default();
+            for (network, id) in container.networks() {
                 if !id.is_empty() && id != network && networks.iter().all(|current| current.id != id) {
-                    removed.push(network.clone());
-                    let mode = container.host_config["NetworkMode"].as_str().unwrap_or(network);
+                    removed.push(network.to_owned());
+                    let mode = container.network_mode();
                     is_bound_by_id |= mode.len() >= SHORT_ID_LEN && id.starts_with(mode);
                 }
             }
 
             if removed.iter().any(|network| network == name) {
-                let name = container.names.first().unwrap_or(&container.id).trim_start_matches('/').to_owned();
+                let name = container.name().unwrap_or(&container.id).to_owned();
                 stranded.push(Stranded { id: container.id, name, networks: removed, is_bound_by_id });
             }
         }
@@ -237,32 +201,15 @@ impl Docker {
             return Err(io::Error::other("it was created with the ID of the removed network, which cannot be changed"));
         }
 
-        let container: Container = self.get(&format!("/containers/{id}/json"))?;
-        for (network, endpoint) in container.endpoints() {
-            if networks.contains(network) {
+        let container: Value = self.client.get(&format!("/containers/{id}/json"))?;
+        for network in networks {
+            if let Some(endpoint) = container["NetworkSettings"]["Networks"][network].as_object() {
                 let mut endpoint = endpoint.clone();
                 endpoint.retain(|field, _| CONFIGURED_FIELDS.contains(&field.as_str()));
-                let request = json!({ "Container": id, "EndpointConfig": endpoint });
-                self.send::<Value>(&Method::POST, &format!("/networks/{network}/connect"), &request)?;
+                self.client.connect(network, &json!({ "Container": id, "EndpointConfig": endpoint }))?;
             }
         }
         Ok(())
-    }
-
-    fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
-        self.send(&Method::GET, path, &Value::Null)
-    }
-
-    /// Sends a request. An empty response is parsed as `null`.
-    fn send<T: DeserializeOwned>(&self, method: &Method, path: &str, body: &Value) -> io::Result<T> {
-        let response = self.exchange(method, path, body.to_string().as_bytes())?;
-        Ok(serde_json::from_str(if response.trim().is_empty() { "null" } else { &response })?)
-    }
-
-    fn exchange(&self, method: &Method, path: &str, body: &[u8]) -> io::Result<String> {
-        let stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        io::read_to_string(api::request(stream, method, path, body)?)
     }
 }
 

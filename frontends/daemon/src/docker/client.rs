@@ -1,4 +1,4 @@
-//! A client for the parts of the Docker Engine API that reveal names, labels and health, and connect a container.
+//! The client for the Docker Engine API, which the daemon and `trunkline setup` share.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use api::Method;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::docker::objects::{
     ContainerDetails, ContainerSummary, Event, ImageDetails, Info, NetworkDetails, NetworkSummary,
@@ -47,8 +49,10 @@ impl PendingRequest {
 
 /// Sends each request on a new connection to Docker's socket.
 #[derive(Debug)]
-pub(super) struct Client {
+pub struct Client {
     pub(super) socket: PathBuf,
+    /// How long Docker may take to respond.
+    timeout: Duration,
     /// Whether the last request timed out, other than one that may have waited for a container's lock.
     stalled: AtomicBool,
     /// Whether Docker's event stream is open, which proves that it has finished booting.
@@ -59,7 +63,12 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(socket: PathBuf) -> Self {
-        Self { socket, stalled: AtomicBool::new(false), is_subscribed: Arc::default(), ping: Mutex::default() }
+        Self::with_timeout(socket, READ_TIMEOUT)
+    }
+
+    /// Creates a client that waits up to `timeout` for each response.
+    pub fn with_timeout(socket: PathBuf, timeout: Duration) -> Self {
+        Self { socket, timeout, stalled: AtomicBool::new(false), is_subscribed: Arc::default(), ping: Mutex::default() }
     }
 
     /// Starts finding out whether Docker is booting, unless that is known or in progress. Does not block.
@@ -105,7 +114,7 @@ impl Client {
     }
 
     /// Lists the running containers, or `all` containers, newest first.
-    pub(super) fn containers(&self, all: bool) -> io::Result<Vec<ContainerSummary>> {
+    pub fn containers(&self, all: bool) -> io::Result<Vec<ContainerSummary>> {
         self.track(self.get(&format!("/containers/json?all={all}")))
     }
 
@@ -119,7 +128,8 @@ impl Client {
         self.track(self.get(&format!("/networks/{id}")))
     }
 
-    pub(super) fn networks(&self) -> io::Result<Vec<NetworkSummary>> {
+    /// Lists all networks.
+    pub fn networks(&self) -> io::Result<Vec<NetworkSummary>> {
         self.get("/networks")
     }
 
@@ -162,12 +172,10 @@ impl Client {
     }
 
     /// Connects a container to `network`, as `docker network connect` does.
-    pub(super) fn connect(&self, network: &str, request: &serde_json::Value) -> io::Result<()> {
-        let stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-
+    pub fn connect(&self, network: &str, request: &Value) -> io::Result<()> {
         let path = format!("/networks/{network}/connect");
-        api::request(stream, &hyper::Method::POST, &path, request.to_string().as_bytes()).map(drop)
+        self.exchange_within(self.timeout.max(CONNECT_TIMEOUT), &Method::POST, &path, request.to_string().as_bytes())?;
+        Ok(())
     }
 
     /// Returns whether `container` has joined `network` after `since`, according to Docker's last 256 events.
@@ -177,7 +185,7 @@ impl Client {
             let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
             format!("{}.{:09}", time.as_secs(), time.subsec_nanos())
         });
-        let body = self.get_bytes(&format!("{EVENTS}&since={since}&until={until}"))?;
+        let body = self.exchange(&Method::GET, &format!("{EVENTS}&since={since}&until={until}"), &[])?;
 
         for event in serde_json::Deserializer::from_slice(&body).into_iter() {
             let Event { action, actor, .. } = event?;
@@ -216,17 +224,23 @@ impl Client {
         Ok(PendingRequest(stream))
     }
 
-    fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
-        Ok(serde_json::from_slice(&self.get_bytes(path)?)?)
+    /// Reads the JSON object at `path`.
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
+        Ok(serde_json::from_slice(&self.exchange(&Method::GET, path, &[])?)?)
     }
 
-    fn get_bytes(&self, path: &str) -> io::Result<Vec<u8>> {
-        let stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(READ_TIMEOUT))?;
+    /// Sends a request and returns the body of the response. Status 404 is an error of the kind `NotFound`.
+    pub fn exchange(&self, method: &Method, path: &str, body: &[u8]) -> io::Result<Vec<u8>> {
+        self.exchange_within(self.timeout, method, path, body)
+    }
 
-        let mut body = Vec::new();
-        api::get(stream, path)?.take(MAX_RESPONSE_BYTES).read_to_end(&mut body)?;
-        Ok(body)
+    fn exchange_within(&self, timeout: Duration, method: &Method, path: &str, body: &[u8]) -> io::Result<Vec<u8>> {
+        let stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(timeout))?;
+
+        let mut response = Vec::new();
+        api::request(stream, method, path, body)?.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+        Ok(response)
     }
 
     fn track<T>(&self, result: io::Result<T>) -> io::Result<T> {

@@ -1,8 +1,9 @@
-//! The fields that the daemon reads from the objects of the Docker Engine API.
+//! The fields that Trunkline reads from the objects of the Docker Engine API.
 
 use std::collections::BTreeMap;
 
 use engine::BoundNetwork;
+use ipnet::IpNet;
 use model::{Container, PublishedPorts, compose};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
@@ -17,8 +18,9 @@ fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializ
 /// A container in a listing. Docker serves listings from a snapshot, without locking containers.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct ContainerSummary {
-    pub(super) id: String,
+pub struct ContainerSummary {
+    /// The full ID.
+    pub id: String,
     #[serde(deserialize_with = "or_empty")]
     names: Vec<String>,
     pub(super) state: String,
@@ -47,8 +49,18 @@ pub(super) struct ListedPort {
 
 impl ContainerSummary {
     /// Returns the container's own name. Legacy links add names of the form `/PARENT/ALIAS`.
-    pub(super) fn name(&self) -> Option<&str> {
+    pub fn name(&self) -> Option<&str> {
         self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))
+    }
+
+    /// Returns the name or ID of the network that the container was created with.
+    pub fn network_mode(&self) -> &str {
+        &self.host_config.network_mode
+    }
+
+    /// Returns the names and IDs of the container's networks. An ID may be empty until the container first runs.
+    pub fn networks(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.network_settings.networks.iter().map(|(name, settings)| (name.as_str(), settings.network.as_str()))
     }
 }
 
@@ -371,14 +383,31 @@ pub(super) struct NetworkDetails {
     pub(super) containers: BTreeMap<String, NetworkEndpoint>,
 }
 
+/// A network in a listing.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct NetworkSummary {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) driver: String,
+pub struct NetworkSummary {
+    /// The full ID.
+    pub id: String,
+    /// The network's name in Docker.
+    pub name: String,
+    /// The name of the network driver.
+    pub driver: String,
+    /// The driver's options.
+    #[serde(deserialize_with = "or_empty")]
+    pub options: BTreeMap<String, String>,
     pub(super) scope: String,
     pub(super) internal: bool,
+    #[serde(rename = "IPAM")]
+    ipam: Value,
+}
+
+impl NetworkSummary {
+    /// Returns the subnets that Docker knows.
+    pub fn subnets(&self) -> Vec<IpNet> {
+        let pools = self.ipam["Config"].as_array().into_iter().flatten();
+        pools.filter_map(|pool| pool["Subnet"].as_str()?.parse().ok()).collect()
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
