@@ -59,10 +59,7 @@ impl<'a> Diagnosis<'a> {
 
     /// Records the outcome of a test that began at `started`, unless a later one has finished first.
     pub fn record(self, test: &'static str, subject: &str, started: Instant, outcome: Outcome) {
-        // Shutdown cuts exchanges short, which looks like a failure.
-        if !self.is_stopping() {
-            self.managers.board.record(self.cx, test, subject, started, outcome);
-        }
+        self.managers.board.record(self.cx, test, subject, started, outcome);
     }
 
     /// Has the background run `test` for `subject` soon.

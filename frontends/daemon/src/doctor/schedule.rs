@@ -112,7 +112,10 @@ fn run(round: &Round<'_>, test: &Test, subject: &str) -> bool {
 
     let is_applicable = outcome != Outcome::NotApplicable;
     round.note(test, subject, &outcome);
-    round.diagnosis().record(test.name, subject, started, outcome);
+    // Shutdown cuts exchanges short, which looks like a failure.
+    if !round.diagnosis().is_stopping() {
+        round.diagnosis().record(test.name, subject, started, outcome);
+    }
     is_applicable
 }
 
