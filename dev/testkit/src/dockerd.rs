@@ -14,9 +14,6 @@ use crate::reaper::Reaper;
 use crate::supervisor::Supervisor;
 use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command, podman};
 
-/// The path from Debian's docker.io package. Paths are absolute because `PATH` may contain another Docker.
-const DOCKERD: &str = "/usr/sbin/dockerd";
-const DOCKER: &str = "/usr/bin/docker";
 /// The environment variable with another `dockerd` to run: its path, optionally followed by flags.
 const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
 /// The only binary in the test image, from the busybox-static package.
@@ -61,6 +58,10 @@ pub struct Dockerd<'h> {
     process: Supervisor<'h>,
     reaper: Reaper,
     arguments: Vec<String>,
+    /// The path of `dockerd`.
+    server: String,
+    /// The path of `docker`.
+    client: String,
 }
 
 impl<'h> Dockerd<'h> {
@@ -87,8 +88,10 @@ impl<'h> Dockerd<'h> {
         // Use tmpfs because not every file system can back overlayfs.
         host.run("mount", [OsStr::new("-t"), OsStr::new("tmpfs"), OsStr::new("tmpfs"), data.as_os_str()])?;
         let arguments = arguments.iter().map(|a| a.as_ref().to_owned()).collect();
-        let process = Supervisor::new(host, Path::new(DOCKERD), directory.path());
-        let mut dockerd = Self { directory, process, reaper, arguments };
+        let server = locate(host, "dockerd")?;
+        let client = locate(host, "docker")?;
+        let process = Supervisor::new(host, Path::new(&server), directory.path());
+        let mut dockerd = Self { directory, process, reaper, arguments, server, client };
         // dockerd waits only 15 s for containerd, which is too short on a cold, shared file system.
         let mut tries = 1;
         while let Err(error) = dockerd.launch() {
@@ -116,7 +119,7 @@ impl<'h> Dockerd<'h> {
                 let path = format!("PATH={}:/usr/sbin:/usr/bin:/sbin:/bin", given.directory.display());
                 command.args(["env", &path]).args(given.command.split_whitespace())
             }
-            None => command.arg(DOCKERD),
+            None => command.arg(&self.server),
         };
         for (flag, file) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")] {
             command.arg(flag).arg(self.path(file));
@@ -164,7 +167,7 @@ impl<'h> Dockerd<'h> {
 
     /// Builds a `docker` command that connects to this dockerd.
     pub fn client<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Command {
-        let mut command = self.command(DOCKER, ["--host"]);
+        let mut command = self.command(&self.client, ["--host"]);
         command.arg(self.address()).args(arguments);
         command
     }
@@ -267,6 +270,14 @@ impl Drop for Dockerd<'_> {
         self.reaper.kill();
         remove_cgroups(&self.control_group());
     }
+}
+
+/// Returns the path of one of Docker's programs, which packages put in different directories.
+///
+/// A package's program is preferred to any other on `PATH`, so that the client matches the server.
+fn locate(host: &Host, program: &str) -> Result<String, Error> {
+    let script = format!("PATH=/usr/sbin:/usr/bin:$PATH; command -v {program}");
+    Ok(host.run("sh", ["-c", &script])?.stdout.trim_end().to_owned())
 }
 
 fn mark(directory: &Path) -> String {

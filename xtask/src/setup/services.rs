@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use super::packages::{self, List};
+use super::packages::List;
 use crate::error::Error;
 use crate::{apt, process, progress};
 
@@ -23,10 +23,9 @@ pub(crate) const ROUTER: List = &[
     ("dhcpd", "isc-dhcp-server"),
     ("radvd", "radvd"),
 ];
-pub(crate) const RUNTIMES: List =
-    &[("/usr/sbin/dockerd", "docker.io"), ("containerd", "containerd"), ("podman", "podman")];
+pub(crate) const RUNTIMES: List = &[("dockerd", "docker.io"), ("containerd", "containerd"), ("podman", "podman")];
 /// Debian 13 moved the client out of docker.io, so it can be missing after [`RUNTIMES`] only there.
-pub(crate) const DOCKER_CLIENT: List = &[("/usr/bin/docker", "docker-cli")];
+pub(crate) const DOCKER_CLIENT: List = &[("docker", "docker-cli")];
 
 /// Mounts `$0` beneath /usr, so that installed files take precedence, and runs the arguments.
 ///
@@ -42,7 +41,7 @@ pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
     let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
     lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
     let root = root()?;
-    let is_missing = |program| !packages::is_installed(program) && !is_unpacked(&root, program);
+    let is_missing = |program| process::find(program).is_none() && !is_unpacked(&root, program);
     let missing: BTreeSet<&str> =
         lists.iter().copied().flatten().filter(|(program, _)| is_missing(program)).map(|(_, name)| *name).collect();
     if missing.is_empty() {
@@ -76,8 +75,5 @@ fn root() -> Result<PathBuf, Error> {
 }
 
 fn is_unpacked(root: &Path, program: &str) -> bool {
-    match program.strip_prefix('/') {
-        Some(path) => root.join(path).exists(),
-        None => ["usr/bin", "usr/sbin"].iter().any(|directory| root.join(directory).join(program).exists()),
-    }
+    ["usr/bin", "usr/sbin"].iter().any(|directory| root.join(directory).join(program).exists())
 }
