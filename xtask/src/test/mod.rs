@@ -5,6 +5,7 @@
 mod build;
 mod needs;
 mod output;
+mod partition;
 mod power_loss;
 mod runner;
 mod suite;
@@ -18,6 +19,7 @@ use std::time::Instant;
 
 pub(crate) use needs::Need;
 use output::Tally;
+use partition::Partition;
 use runner::Runner;
 use suite::{Kind, Suite, VmTests};
 use tier::{DEFAULT_SYSTEM_TESTS, Tier};
@@ -53,6 +55,9 @@ pub(crate) struct Args {
     /// Do not repeat the Docker and Podman tests with the latest versions from Debian sid
     #[arg(long, requires = "extended")]
     skip_latest_runtimes: bool,
+    /// Run only one of N parts of the tests, so that N machines can share them
+    #[arg(long, value_name = "PART/N")]
+    partition: Option<Partition>,
 }
 
 impl Args {
@@ -86,7 +91,8 @@ impl Args {
             [] => VmTests::Quick,
             kernels => VmTests::All(kernels),
         };
-        Ok(suite::standard(&vm_tests, !self.is_filtered() && !self.remaining))
+        let has_doctests = !self.is_filtered() && !self.remaining && self.partition.is_none_or(Partition::is_first);
+        Ok(suite::standard(&vm_tests, has_doctests))
     }
 }
 
@@ -99,12 +105,17 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     }
     // Without filters, these needs are known before the tests are built.
     let early = Need::of(DEFAULT_SYSTEM_TESTS.iter().copied().filter(|_| !args.is_filtered()));
-    let runner = build(&targets, args.selection(), &early)?;
+    let mut runner = build(&targets, args.selection(), &early)?;
     if !args.is_filtered() {
         check_default_tier(&runner)?;
     }
     let mut queues = args.queues()?;
     queues.push(vec![suite::lifecycle(args.extended)]);
+    match args.partition {
+        // Most extended suites are a single long test, or need a long preparation.
+        Some(partition) if args.extended => queues = partition.keep_suites(queues),
+        partition => runner.partition = partition,
+    }
     let mut queues = prepare(&runner, queues)?;
     let last = queues.pop().unwrap_or_default();
     Ok(run_queues(&runner, &queues, &last, started))

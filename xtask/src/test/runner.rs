@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::build::Build;
 use super::needs::Need;
 use super::output::{SuiteLog, Tally};
+use super::partition::Partition;
 use super::power_loss;
 use super::suite::{Kind, Suite};
 use crate::error::Error;
@@ -27,6 +28,8 @@ pub(super) struct Runner {
     nextest: PathBuf,
     /// The filterset of the tier and the user's filters, which narrows every suite.
     selection: String,
+    /// The part of each suite's tests to run, or `None` for all.
+    pub(super) partition: Option<Partition>,
 }
 
 /// A selected test.
@@ -89,7 +92,7 @@ impl Runner {
             let json = process::output(command.current_dir(cargo::root()))?;
             fs::write(build.path(name), json).map_err(Error::file("write", build.path(name)))?;
         }
-        Ok(Self { build, nextest, selection })
+        Ok(Self { build, nextest, selection, partition: None })
     }
 
     /// Runs a suite. A suite that cannot be run counts as one failed test.
@@ -132,13 +135,17 @@ impl Runner {
 
     /// Returns the selected tests of a suite, and rejects `#[ignore]`.
     pub(super) fn list(&self, suite: &Suite) -> Result<Vec<Test>, Error> {
-        self.list_all(&self.filter(suite))
+        self.list_with(&self.suite_arguments("list", "default", suite))
     }
 
     /// Returns the tests that match a filterset, whether or not they are selected.
     pub(super) fn list_all(&self, filter: &str) -> Result<Vec<Test>, Error> {
+        self.list_with(&self.arguments("list", "default", filter))
+    }
+
+    fn list_with(&self, arguments: &[String]) -> Result<Vec<Test>, Error> {
         let mut command = process::command(&self.nextest);
-        command.args(self.arguments("list", "default", filter)).arg("--message-format=json");
+        command.args(arguments).arg("--message-format=json");
         let listing: Listing = serde_json::from_str(&process::output(&mut command)?)
             .map_err(|error| Error::UnexpectedOutput { program: "cargo nextest list", reason: error.to_string() })?;
         let mut tests = Vec::new();
@@ -157,12 +164,14 @@ impl Runner {
     }
 
     fn run_command(&self, profile: &str, suite: &Suite) -> Result<Vec<String>, Error> {
-        let arguments = self.arguments("run", profile, &self.filter(suite));
+        let arguments = self.suite_arguments("run", profile, suite);
         services::wrap([vec![self.nextest.display().to_string()], arguments].concat())
     }
 
-    fn filter(&self, suite: &Suite) -> String {
-        format!("({}) & ({})", suite.filter, self.selection)
+    fn suite_arguments(&self, subcommand: &str, profile: &str, suite: &Suite) -> Vec<String> {
+        let mut arguments = self.arguments(subcommand, profile, &format!("({}) & ({})", suite.filter, self.selection));
+        arguments.extend(self.partition.map(Partition::nextest_argument));
+        arguments
     }
 
     fn arguments(&self, subcommand: &str, profile: &str, filter: &str) -> Vec<String> {
