@@ -19,8 +19,8 @@ AutoReqProv: no
 Requires: nftables
 Requires(post): systemd
 Requires(preun): systemd
-Recommends: etcd >= 3.4
 Recommends: tcpdump
+Suggests: etcd >= 3.4
 
 %description
 Trunkline gives containers their own IP addresses on your LAN, with DHCP, DNS
@@ -36,7 +36,7 @@ cp -a "%{tree}/." "%{buildroot}"
 %post
 # A service that fails to start must not fail the transaction.
 if [ "$1" = 1 ]; then /usr/lib/trunkline/hooks install; else /usr/lib/trunkline/hooks upgrade; fi || true
-[ "$1" != 1 ] || echo "Next, to put containers on your LAN, run: sudo trunkline setup"
+[ "$1" != 1 ] || echo "Next, to give each of your services a URL, run: sudo trunkline expose --all"
 
 %preun
 [ "$1" != 0 ] || /usr/lib/trunkline/hooks remove || true

@@ -103,7 +103,7 @@ install_files() {
     fi
     list_missing_programs
     echo "Trunkline is installed and running. To remove it, run: $lib/install.sh --uninstall"
-    [ $action = upgrade ] || echo "Next, to put containers on your LAN, run: sudo trunkline setup"
+    [ $action = upgrade ] || echo "Next, to give each of your services a URL, run: sudo trunkline expose --all"
 }
 
 uninstall() {

@@ -18,6 +18,9 @@ const MAX_ATTEMPTS: u32 = 3;
 /// The arguments that download packages with their dependencies. Without locking, any user can do that.
 const DOWNLOAD: &[&str] = &["install", "-y", "--no-install-recommends", "--download-only", "-o", "Debug::NoLocking=1"];
 
+/// Where a Debian release moves some time after its support ends. Consul and Linux 5.10 come from such a release.
+const ARCHIVE: &str = "http://archive.debian.org/debian/";
+
 /// Installs packages without their recommendations.
 pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
     if packages.is_empty() {
@@ -49,11 +52,9 @@ pub(crate) fn download_closure(
 ) -> Result<TempDir, Error> {
     let cache = cache()?;
     let directory = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
-    let mut options = private_lists(suite, &cache.join(architecture.name()))?;
-    options.extend(["APT::Architecture", "APT::Architectures"].map(|key| format!("{key}={}", architecture.name())));
+    let mut options = private_lists(suite, architecture)?;
     options.push(format!("Dir::Cache::Archives={}", directory.path().display()));
     options.extend(base.map(|base| format!("Dir::State::status={}/var/lib/dpkg/status", base.display())));
-    update(&options)?;
     get(&options, &[DOWNLOAD, packages].concat()).map(|()| directory)
 }
 
@@ -169,25 +170,36 @@ pub(crate) fn cache() -> Result<PathBuf, Error> {
     Ok(dir)
 }
 
-/// Returns apt options that select another Debian release without changing this machine's package lists.
-pub(crate) fn private_lists(suite: &str, cache: &Path) -> Result<Vec<String>, Error> {
+/// Downloads the package lists of a Debian release into the cache, and returns the apt options that select them.
+pub(crate) fn private_lists(suite: &str, architecture: Architecture) -> Result<Vec<String>, Error> {
     packages::install(&[packages::DEBIAN_KEYS])?;
-    let (main, security) = mirrors();
-    let apt = cache.join(format!("apt-{suite}"));
+    let apt = cache()?.join(architecture.name()).join(format!("apt-{suite}"));
     for dir in ["lists/partial", "archives/partial"] {
         fs::create_dir_all(apt.join(dir)).map_err(Error::file("create", apt.join(dir)))?;
     }
-    let by = "[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]";
-    let sources = format!("deb {by} {main} {suite} main\ndeb {by} {security} {suite}-security main\n");
     let list = apt.join("sources.list");
-    fs::write(&list, sources).map_err(Error::file("write", &list))?;
     let dir = apt.display();
-    Ok(vec![
+    let options = vec![
         format!("Dir::Etc::SourceList={}", list.display()),
         "Dir::Etc::SourceParts=/dev/null".to_owned(),
         // Hide the installed packages, whose versions apt would prefer if they are newer.
         "Dir::State::status=/dev/null".to_owned(),
         format!("Dir::State::Lists={dir}/lists"),
         format!("Dir::Cache={dir}"),
-    ])
+        format!("APT::Architecture={}", architecture.name()),
+        format!("APT::Architectures={}", architecture.name()),
+    ];
+
+    let (main, security) = mirrors();
+    let deb = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]";
+    let sources = format!("{deb} {main} {suite} main\n{deb} {security} {suite}-security main\n");
+    fs::write(&list, sources).map_err(Error::file("write", &list))?;
+    let Err(error) = update(&options) else { return Ok(options) };
+
+    // A current release is not in the archive, so it never loses its security updates this way.
+    fs::write(&list, format!("{deb} {ARCHIVE} {suite} main\n")).map_err(Error::file("write", &list))?;
+    match get(&options, &["update", "--error-on=any"]) {
+        Ok(()) => Ok(options),
+        Err(_) => Err(error),
+    }
 }

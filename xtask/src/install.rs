@@ -16,12 +16,7 @@ pub(crate) fn run(binaries: &dist::Prebuilt) -> Result<(), Error> {
     let page = binaries.page()?;
     let binaries = binaries.or_build(|| dist::build(dist::Profile::Install))?;
     let package = progress::phase("Creating the package", || deb::build(&binaries, &page, deb::Packing::Fast))?;
-    let had_etcd = process::find("etcd").is_some();
-    packages::install(&[&[("etcd", "etcd-server"), ("tcpdump", "tcpdump")]])?;
-    if has_systemd && !had_etcd {
-        // `trunkline cluster` needs only the program, but its package also starts a server without authentication.
-        process::run(&mut sudo::elevate(process::command("systemctl").args(["disable", "--now", "--quiet", "etcd"])))?;
-    }
+    packages::install(&[&[("tcpdump", "tcpdump")]])?;
     apt::install_file(&package)?;
     if !has_systemd {
         println!("Trunkline is installed. Start it with `trunkline daemon --docker-plugins /run/docker/plugins`.");
@@ -29,6 +24,7 @@ pub(crate) fn run(binaries: &dist::Prebuilt) -> Result<(), Error> {
     }
     process::output(&mut sudo::elevate(process::command("/usr/bin/trunkline").arg("status")))
         .map_err(|_| Error::DaemonNotRunning)?;
-    println!("Trunkline is installed and running. Next, to put containers on your LAN, run: sudo trunkline setup");
+    println!("Trunkline is installed and running.");
+    println!("Next, to give each of your services a URL, run: sudo trunkline expose --all");
     Ok(())
 }

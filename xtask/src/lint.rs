@@ -1,10 +1,12 @@
 //! `cargo xtask lint`, `cargo xtask audit` and `cargo xtask docs`: static checks and the user guide.
 
+use std::path::PathBuf;
 use std::time::Instant;
 
 use crate::error::Error;
 use crate::progress::{self, phase};
 use crate::setup::cargo_tools::{DENY, MDBOOK};
+use crate::setup::conda;
 use crate::{bpf, cargo, deps, process, web};
 
 /// Runs every check and stops at the first failure.
@@ -30,18 +32,20 @@ pub(crate) fn format(arguments: &[&str]) -> Result<(), Error> {
     process::run(cargo::command().args(["fmt", "--all", "--", imports]).args(arguments))
 }
 
-/// Builds the user guide into `target/book`.
-pub(crate) fn build_guide() -> Result<(), Error> {
-    process::run(process::command(MDBOOK.install()?).arg("build").arg(cargo::root()))
+/// Builds the user guide into `target/book`, and returns that directory.
+pub(crate) fn build_guide() -> Result<PathBuf, Error> {
+    process::run(process::command(MDBOOK.install()?).arg("build").arg(cargo::root()))?;
+    Ok(cargo::root().join("target/book"))
 }
 
-/// Runs actionlint, which Debian does not package. The workflow for pull requests always runs it.
+/// Runs actionlint, without the optional linters that would make its result depend on the machine.
 fn check_workflows() -> Result<(), Error> {
-    if process::find("actionlint").is_none() {
-        eprintln!("warning: actionlint is not installed; the GitHub workflows were not checked");
+    if !conda::is_supported() {
+        eprintln!("warning: actionlint is installed only on x86-64; the GitHub workflows were not checked");
         return Ok(());
     }
-    process::run(process::command("actionlint").current_dir(cargo::root()))
+    let actionlint = conda::ACTIONLINT.install()?.join("actionlint");
+    process::run(process::command(actionlint).args(["-shellcheck=", "-pyflakes="]).current_dir(cargo::root()))
 }
 
 /// Runs clippy, which applies the stricter `core/clippy.toml` to the crates in `core/`.

@@ -49,7 +49,7 @@ enum Command {
         /// The Git revision to upgrade from
         commit: String,
     },
-    /// Check formatting, clippy, TypeScript, the BPF object, documentation, licenses and crate layering
+    /// Check formatting, clippy, TypeScript, the BPF object, the workflows, documentation, licenses and crate layering
     Lint,
     /// Check the crates and npm packages for security advisories
     Audit,
@@ -74,7 +74,7 @@ enum Command {
     Dist,
     /// Build the Debian package and print its path
     Deb(deb::Args),
-    /// Build the packages, tarballs and Docker plugins of a release, and print their directory
+    /// Build the packages, apt repository, installer, Docker plugins and guide of a release, and print their directory
     Release(release::Args),
     /// Check crate layering and the use of unsafe code
     Deps,
@@ -92,7 +92,7 @@ fn main() -> ExitCode {
         Command::Audit => lint::audit().map(|()| 0),
         Command::Fmt => lint::format(&[]).map(|()| 0),
         Command::Bpf => bpf::build().map(|()| 0),
-        Command::Docs => lint::build_guide().map(|()| 0),
+        Command::Docs => lint::build_guide().map(|_| 0),
         Command::Bench(args) => bench::run(&args),
         Command::Vm(args) => vm::run(&args),
         Command::Fuzz(args) => fuzz::run(&args).map(|()| 0),

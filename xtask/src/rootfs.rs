@@ -74,6 +74,33 @@ const BOOTABLE: Rootfs = Rootfs {
 const BGP: Rootfs =
     Rootfs { name: "bgp-trixie", suite: "trixie", packages: "procps", extra: ("trixie", &["frr", "bird3"]) };
 
+/// Docker hosts that lack Trunkline's dependencies, for the tests of `install.sh`. The tests locate them by name.
+const SERVERS: [Rootfs; 2] = [
+    Rootfs {
+        name: "server-bookworm",
+        suite: "bookworm",
+        packages: "systemd,busybox-static,iproute2",
+        extra: ("bookworm", &["dbus", "docker.io", "curl", "sudo"]),
+    },
+    Rootfs {
+        name: "server-trixie",
+        suite: "trixie",
+        packages: "systemd,busybox-static,iproute2",
+        extra: ("trixie", &["dbus", "docker.io", "docker-cli", "curl", "sudo"]),
+    },
+];
+
+/// Creates the Docker hosts unless they are cached, and downloads the packages that apt may install there.
+pub(crate) fn install_servers() -> Result<(), Error> {
+    for server in SERVERS {
+        let rootfs = server.install()?;
+        for package in ["nftables", "tcpdump", "etcd-server"] {
+            download_into(&rootfs, package)?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates the root file system with the routing daemons unless it is cached.
 pub(crate) fn install_bgp() -> Result<(), Error> {
     BGP.install().map(drop)

@@ -25,10 +25,12 @@ pub(crate) fn run_script(phase: &str, script: &str) -> Result<(), Error> {
     progress::phase(phase, || npm(&["run", "--silent", script]))
 }
 
-/// Checks the locked npm packages for security advisories. They all take part in building the page.
+/// Checks the npm packages that the page contains for security advisories.
+///
+/// The build tools are left out, because they are not shipped, and read only this repository.
 pub(crate) fn audit() -> Result<(), Error> {
     packages::install(&[packages::WEB])?;
-    npm(&["audit", "--package-lock-only"])
+    npm(&["audit", "--package-lock-only", "--omit=dev"])
 }
 
 /// Builds the page and copies it to `binaries/web`, where the `trunkline` in `binaries` finds it.

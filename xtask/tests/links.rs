@@ -134,7 +134,7 @@ fn workflows_pin_each_action_to_a_hash() {
         for step in fs::read_to_string(file).unwrap().split("uses: ").skip(1) {
             let action = step.split_whitespace().next().unwrap();
             let digits = action.chars().rev().take_while(char::is_ascii_hexdigit).count();
-            assert!(digits >= 40, "{action}");
+            assert!(digits >= 40 || action.starts_with("./"), "{action}");
         }
     }
 }

@@ -44,6 +44,7 @@ for storage in docker containerd containers; do
     mount -t tmpfs tmpfs "$root/var/lib/$storage"
 done
 # The pids controller is unavailable if the real host uses cgroup v1.
+mkdir -p "$root/etc/containers"
 printf '[containers]\npids_limit = 0\n' > "$root/etc/containers/containers.conf"
 # A fresh or emptied /tmp would hide any shared directories in it.
 ln -s /dev/null "$root/etc/systemd/system/tmp.mount"
@@ -134,9 +135,14 @@ impl<'h> Machine<'h> {
 
     /// Creates a machine like [`Self::boot_sharing`], but leaves it off.
     pub fn install(host: &'h Host, shared: &[PathBuf]) -> Result<Self, Error> {
+        Self::install_from(host, &podman::rootfs(), shared)
+    }
+
+    /// Creates a machine like [`Self::install`], from another Debian root file system.
+    pub fn install_from(host: &'h Host, rootfs: &Path, shared: &[PathBuf]) -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
         let mut command = host.command("sh", ["-c", INSTALL, "sh"]);
-        command.arg(podman::rootfs()).arg(directory.path()).arg(host.name()).args(shared);
+        command.arg(rootfs).arg(directory.path()).arg(host.name()).args(shared);
         let dockerd = GivenDockerd::from_env();
         command.args(dockerd.as_ref().map(|given| &given.directory));
         let output = Output { command: "machine setup".into(), ..command::run(host.name(), command)? };

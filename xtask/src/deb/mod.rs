@@ -100,7 +100,7 @@ pub(crate) fn package_version(version: &str) -> String {
     version.replace('-', "~")
 }
 
-/// Returns the project's URL from `TRUNKLINE_HOMEPAGE`, which the release workflow sets.
+/// Returns the project's URL from `TRUNKLINE_HOMEPAGE`, which the hosted workflows set.
 pub(crate) fn homepage() -> Option<String> {
     std::env::var("TRUNKLINE_HOMEPAGE").ok().filter(|url| !url.is_empty())
 }

@@ -111,11 +111,13 @@ impl Tree {
         let installed = process::output(process::command("du").args(["-sk", "--apparent-size"]).arg(&self.root))?;
         let kibibytes = installed.split_whitespace().next().unwrap_or("0");
         let homepage = super::homepage().map(|url| format!("Homepage: {url}\n")).unwrap_or_default();
+        // apt installs recommended packages, and Debian's etcd starts a server without authentication.
         let control = format!(
             "Package: trunkline\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: {MAINTAINER}\n\
              Installed-Size: {kibibytes}\nPre-Depends: init-system-helpers (>= 1.54~)\n\
-             Depends: nftables\nRecommends: etcd-server (>= 3.4), tcpdump\n\
-             Suggests: docker.io, podman, containerd, iptables\nSection: net\nPriority: optional\n\
+             Depends: nftables\nRecommends: tcpdump\n\
+             Suggests: etcd-server (>= 3.4), serf, docker.io, podman, containerd, iptables\n\
+             Section: net\nPriority: optional\n\
              {homepage}{DESCRIPTION}"
         );
         self.write("DEBIAN/control", &control, 0o644)?;

@@ -12,7 +12,7 @@ use crate::deb::{self, Contents, Packing, Tree};
 use crate::error::Error;
 use crate::progress::phase;
 use crate::setup::{self, packages};
-use crate::{cargo, dist, process};
+use crate::{cargo, dist, lint, process};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -22,7 +22,7 @@ pub(crate) struct Args {
     /// Build only for this architecture
     #[arg(long, value_enum)]
     arch: Option<Architecture>,
-    /// Fail unless this is the Git tag of the version in Cargo.toml, and the changelog has that version
+    /// Fail unless this is the Git tag of the version in Cargo.toml, and the documents are ready for it
     #[arg(long)]
     tag: Option<String>,
     /// Compress the artifacts as little as possible
@@ -62,19 +62,40 @@ pub(crate) fn build(args: &Args) -> Result<PathBuf, Error> {
             plugin::pack(&contents, &directory)
         })?;
     }
-    let sums = process::output(process::command("sh").args(["-c", "sha256sum *"]).current_dir(&directory))?;
-    output.write("SHA256SUMS", &sums, 0o644)?;
+    phase("Packaging the guide", || guide(&directory, packing))?;
+    output.write("install.sh", &installer(deb::homepage().as_deref())?, 0o755)?;
+    process::run(process::command(cargo::root().join("packaging/release/sign.sh")).arg(&directory))?;
     Ok(directory)
 }
 
+fn read(path: &str) -> Result<String, Error> {
+    fs::read_to_string(cargo::root().join(path)).map_err(Error::file("read", path))
+}
+
 fn check_tag(tag: &str) -> Result<(), Error> {
-    let file = cargo::root().join("CHANGELOG.md");
-    let changelog = fs::read_to_string(&file).map_err(Error::file("read", &file))?;
+    let changelog = read("CHANGELOG.md")?;
     let has_heading = changelog.lines().any(|line| line.split(' ').take(2).eq(["##", VERSION]));
     if tag != format!("v{VERSION}") || !has_heading {
         return Err(Error::Usage(format!("the tag must be v{VERSION}, and CHANGELOG.md needs a heading {VERSION}")));
     }
+    if read("README.md")?.contains("There are no downloads yet") {
+        let hint = "run `packaging/release/announce.sh OWNER/REPOSITORY`, and tag the result";
+        return Err(Error::Usage(format!("README.md says that there are no downloads\nhint: {hint}")));
+    }
     Ok(())
+}
+
+/// Returns the script that downloads and installs the latest release of the project at `homepage`.
+fn installer(homepage: Option<&str>) -> Result<String, Error> {
+    let downloads = homepage.map(|url| format!("{}/releases/latest/download", url.trim_end_matches('/')));
+    Ok(read("packaging/release/install.sh")?.replace("@DOWNLOADS@", &downloads.unwrap_or_default()))
+}
+
+/// Creates the archive of the user guide's web pages.
+fn guide(output: &Path, packing: Packing) -> Result<(), Error> {
+    let tree = Tree::new(output.join(format!("trunkline-guide-{VERSION}")))?;
+    tree.copy_directory(&lint::build_guide()?, ".")?;
+    archive(tree, packing)
 }
 
 /// Creates the tarball, which has the files of the packages and a script that installs them.
@@ -99,4 +120,28 @@ fn archive(tree: Tree, packing: Packing) -> Result<(), Error> {
     command.args(["-I", if packing == Packing::Fast { "gzip -n -1" } else { "gzip -n -9" }]);
     process::output(command.arg(format!("--file={}.tar.gz", name.display())).arg(name))?;
     tree.remove()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn installer_downloads_from_the_homepage() {
+        let script = installer(Some("https://example.org/owner/name")).unwrap();
+        assert!(script.contains("${TRUNKLINE_DOWNLOADS:-https://example.org/owner/name/releases/latest/download}"));
+        assert!(installer(None).unwrap().contains("${TRUNKLINE_DOWNLOADS:-}"));
+    }
+
+    #[test]
+    fn truncated_installer_runs_nothing() {
+        let script = installer(None).unwrap();
+        let start = script.find("\n{").unwrap();
+        for (length, _) in script.trim_end().match_indices('\n').filter(|(length, _)| *length > start) {
+            // With -x, the shell prints each command that it runs after a plus sign.
+            let output = process::command("sh").args(["-xc", &script[..length]]).output().unwrap();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && !stderr.contains("+ "), "after {length} bytes: {stderr}");
+        }
+    }
 }

@@ -1,12 +1,11 @@
 //! Builds the Docker managed plugin, as an archive of the directory that `docker plugin create` takes.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{VERSION, archive, notices};
+use super::{VERSION, archive, notices, read};
 use crate::deb::{Contents, Tree};
 use crate::error::Error;
 use crate::{apt, cargo, process};
@@ -36,7 +35,6 @@ pub(super) fn pack(contents: &Contents<'_>, output: &Path) -> Result<(), Error> 
 
 /// Returns the plugin's configuration, with an `env` entry for each setting in the configuration reference.
 fn config() -> Result<Value, Error> {
-    let read = |path| fs::read_to_string(cargo::root().join(path)).map_err(Error::file("read", path));
     let mut config: Value = serde_json::from_str(&read("packaging/plugin/config.json")?)
         .map_err(|error| Error::UnexpectedOutput { program: "config.json", reason: error.to_string() })?;
     let reference = read("docs/reference/configuration.md")?;

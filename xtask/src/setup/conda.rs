@@ -1,19 +1,17 @@
-//! Nomad and Kubernetes, which Debian does not package. They are unpacked into the cache from conda-forge.
+//! Programs that Debian does not package. They are unpacked into the cache from conda-forge.
 //!
 //! The programs need only glibc, so no conda client or environment is required.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use super::packages;
 use crate::error::Error;
 use crate::{apt, process, progress};
 
 const CHANNEL: &str = "https://conda.anaconda.org/conda-forge/linux-64";
-
-/// The directory in the cache that holds the programs. The tests locate it by name.
-const DIRECTORY: &str = "orchestrators";
 
 /// The file that lists the unpacked packages. A changed list triggers a new download.
 const LIST: &str = "packages";
@@ -25,7 +23,25 @@ struct Package {
     programs: &'static [&'static str],
 }
 
-const PACKAGES: [Package; 4] = [
+/// Packages whose programs share a directory in the cache.
+pub(crate) struct Bundle {
+    directory: &'static str,
+    packages: &'static [Package],
+}
+
+pub(crate) const ACTIONLINT: Bundle = Bundle {
+    directory: "actionlint",
+    packages: &[Package {
+        name: "actionlint-1.7.12-h8bc977c_0",
+        sha256: "1fff5ee0d83045ef90104ca83f52b4c44feb4ab2036fc7903fe9733f50721209",
+        programs: &["actionlint"],
+    }],
+};
+
+/// Nomad and Kubernetes. The tests locate the directory by name.
+pub(crate) const ORCHESTRATORS: Bundle = Bundle { directory: "orchestrators", packages: &ORCHESTRATOR_PACKAGES };
+
+const ORCHESTRATOR_PACKAGES: [Package; 4] = [
     Package {
         name: "nomad-1.11.3-h7c397b8_0",
         sha256: "c74ba7ce3b5a9c420276cadcc49cd996f628b513d950450cf798ddc1852f7dc1",
@@ -53,26 +69,30 @@ pub(crate) fn is_supported() -> bool {
     cfg!(target_arch = "x86_64")
 }
 
-/// Downloads and unpacks the packages unless they are cached.
-pub(super) fn install() -> Result<(), Error> {
-    let cache = apt::cache()?;
-    let destination = cache.join(DIRECTORY);
-    let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
-    lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
-    let list = PACKAGES.map(|package| package.name).join(" ");
-    if fs::read_to_string(destination.join(LIST)).is_ok_and(|cached| cached == list) {
-        return Ok(());
+impl Bundle {
+    /// Downloads and unpacks the packages unless they are cached, and returns the directory of their programs.
+    pub(crate) fn install(&self) -> Result<PathBuf, Error> {
+        let cache = apt::cache()?;
+        let destination = cache.join(self.directory);
+        let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
+        lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
+        let list = Vec::from_iter(self.packages.iter().map(|package| package.name)).join(" ");
+        if fs::read_to_string(destination.join(LIST)).is_ok_and(|cached| cached == list) {
+            return Ok(destination);
+        }
+        packages::install(&[packages::CONDA])?;
+        let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+        for package in self.packages {
+            progress::phase(&format!("Downloading {}", package.name), || package.unpack(scratch.path()))?;
+        }
+        let programs = scratch.path().join("bin");
+        fs::write(programs.join(LIST), list).map_err(Error::file("write", programs.join(LIST)))?;
+        if destination.exists() {
+            fs::remove_dir_all(&destination).map_err(Error::file("remove", &destination))?;
+        }
+        fs::rename(programs, &destination).map_err(Error::file("create", &destination))?;
+        Ok(destination)
     }
-    let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
-    for package in &PACKAGES {
-        progress::phase(&format!("Downloading {}", package.name), || package.unpack(scratch.path()))?;
-    }
-    let programs = scratch.path().join("bin");
-    fs::write(programs.join(LIST), list).map_err(Error::file("write", programs.join(LIST)))?;
-    if destination.exists() {
-        fs::remove_dir_all(&destination).map_err(Error::file("remove", &destination))?;
-    }
-    fs::rename(programs, &destination).map_err(Error::file("create", &destination))
 }
 
 impl Package {

@@ -24,6 +24,9 @@ pub(crate) fn everything() -> Result<(), Error> {
     vm::KERNELS.into_iter().try_for_each(vm::install)?;
     rootfs::for_benchmark()?;
     packages::install(&[crate::bpf::PACKAGES])?;
+    if conda::is_supported() {
+        conda::ACTIONLINT.install()?;
+    }
     [cargo_tools::NEXTEST, cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
 
@@ -55,9 +58,11 @@ pub(crate) fn for_kernel_reboot() -> Result<(), Error> {
     rootfs::install_bootable()
 }
 
-/// Installs what the release artifacts are tested with: OpenRC, rpm and an arm64 virtual machine.
+/// Installs what the release artifacts are tested with: Debian 12 and 13, OpenRC, rpm and an arm64 virtual machine.
 pub(crate) fn for_artifact_tests() -> Result<(), Error> {
     packages::install(&[&[("qemu-system-aarch64", "qemu-system-arm"), ("depmod", "kmod"), ("cpio", "cpio")]])?;
+    packages::install(&[packages::RELEASE])?;
+    rootfs::install_servers()?;
     // OpenRC conflicts with systemd-sysv, so apt must plan to remove that.
     let packages = ["openrc", "systemd-sysv-", "rpm", "libnss-myhostname"];
     unpacked::closure("openrc-rpm", Architecture::host()?, &packages, Some(&rootfs::install()?))?;
@@ -66,8 +71,7 @@ pub(crate) fn for_artifact_tests() -> Result<(), Error> {
 
 /// Installs Nomad, Kubernetes and the base of the container image.
 pub(crate) fn for_platform_tests() -> Result<(), Error> {
-    packages::install(&[packages::PLATFORM_TESTS])?;
-    conda::install()?;
+    conda::ORCHESTRATORS.install()?;
     rootfs::install_image_base()
 }
 

@@ -12,8 +12,8 @@ pub(crate) type List = &'static [(&'static str, &'static str)];
 /// The C toolchain, which builds `ring` and links the binaries.
 pub(crate) const BUILD: List = &[("cc", "gcc"), ("/usr/include/stdio.h", "libc6-dev")];
 
-/// The packaging tools.
-pub(crate) const RELEASE: List = &[("rpmbuild", "rpm"), ("xz", "xz-utils")];
+/// The packaging and signing tools.
+pub(crate) const RELEASE: List = &[("rpmbuild", "rpm"), ("xz", "xz-utils"), ("gpg", "gpg"), ("gpg-agent", "gpg-agent")];
 
 /// The keys of Debian's archive, which Ubuntu does not install.
 pub(crate) const DEBIAN_KEYS: List = &[("/usr/share/keyrings/debian-archive-keyring.gpg", "debian-archive-keyring")];
@@ -66,8 +66,12 @@ pub(crate) const FIREWALLD: List = &[
 ];
 
 /// The tools that download and unpack conda packages.
-pub(crate) const PLATFORM_TESTS: List =
-    &[("/etc/ssl/certs/ca-certificates.crt", "ca-certificates"), ("unzip", "unzip"), ("zstd", "zstd")];
+pub(crate) const CONDA: List = &[
+    ("curl", "curl"),
+    ("/etc/ssl/certs/ca-certificates.crt", "ca-certificates"),
+    ("unzip", "unzip"),
+    ("zstd", "zstd"),
+];
 
 /// The compiler for libFuzzer.
 pub(crate) const FUZZING: List = &[("c++", "g++")];
@@ -80,6 +84,6 @@ pub(crate) fn install(lists: &[List]) -> Result<(), Error> {
 }
 
 /// Returns whether this machine has a program, given by its name or absolute path.
-pub(super) fn is_installed(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     if program.starts_with('/') { Path::new(program).exists() } else { process::find(program).is_some() }
 }

@@ -54,16 +54,18 @@ fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str
         return Ok(());
     }
     let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
-    let options = suite.map(|suite| apt::private_lists(suite, &cache)).transpose()?.unwrap_or_default();
-    progress::phase(&format!("Downloading {name}"), || extract(&options, packages, scratch.path()))?;
+    progress::phase(&format!("Downloading {name}"), || extract(suite, packages, scratch.path()))?;
     let extracted = scratch.path().join("root").join(subdirectory);
     fs::rename(extracted, &destination).map_err(Error::file("create", &destination))
 }
 
-fn extract(options: &[String], packages: &[&str], directory: &Path) -> Result<(), Error> {
-    apt::update(options)?;
+fn extract(suite: Option<&str>, packages: &[&str], directory: &Path) -> Result<(), Error> {
+    let options = match suite {
+        Some(suite) => apt::private_lists(suite, Architecture::host()?)?,
+        None => apt::update(&[]).map(|()| Vec::new())?,
+    };
     for package in packages {
-        apt::download(options, package, directory)?;
+        apt::download(&options, package, directory)?;
     }
     extract_all(directory)
 }

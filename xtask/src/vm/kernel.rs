@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use super::files;
+use crate::architecture::Architecture;
 use crate::error::Error;
 use crate::{apt, process};
 
@@ -31,7 +32,7 @@ impl Kernel {
         if !dir.exists() {
             let scratch = cache.join(format!("new-{:016x}", files::random()));
             fs::create_dir(&scratch).map_err(Error::file("create", &scratch))?;
-            let fetched = fetch(series, &cache, &scratch)
+            let fetched = fetch(series, &scratch)
                 .and_then(|()| fs::rename(scratch.join("root"), &dir).map_err(Error::file("create", &dir)));
             let _ = fs::remove_dir_all(&scratch);
             fetched?;
@@ -61,13 +62,12 @@ impl Kernel {
 }
 
 /// Downloads and unpacks the series' newest kernel into `scratch/root`.
-fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
+fn fetch(series: &str, scratch: &Path) -> Result<(), Error> {
     if !download_from(&[], series, scratch)? {
         // The package lists may be missing or stale. Only root can update them; other users fall back to private lists.
         let renewed = process::is_root() && apt::update(&[]).is_ok() && download_from(&[], series, scratch)?;
         if !renewed {
-            let options = private_lists(series, cache)?;
-            apt::update(&options)?;
+            let options = private_lists(series)?;
             if !download_from(&options, series, scratch)? {
                 let reason = "it is in neither this Debian release nor the release that shipped it".to_owned();
                 return Err(Error::NoKernel { series: series.to_owned(), reason });
@@ -95,12 +95,12 @@ fn download_from(options: &[String], series: &str, dir: &Path) -> Result<bool, E
 }
 
 /// Returns apt options for private package lists of the release that ships `series`.
-fn private_lists(series: &str, cache: &Path) -> Result<Vec<String>, Error> {
+fn private_lists(series: &str) -> Result<Vec<String>, Error> {
     let Some((_, suite)) = RELEASES.iter().find(|(known, _)| *known == series) else {
         let reason = "it is not in this machine's package lists".to_owned();
         return Err(Error::NoKernel { series: series.to_owned(), reason });
     };
-    apt::private_lists(suite, cache)
+    apt::private_lists(suite, Architecture::Amd64)
 }
 
 /// Extracts the kernel image and modules from the package in `dir`. Decompresses the modules so that guests need not.

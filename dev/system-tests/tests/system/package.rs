@@ -35,7 +35,7 @@ impl<'h> PackageFixture<'h> {
         machine.put(&package(), "/root/trunkline.deb").unwrap();
         let fixture = Self { machine, router };
         let installed = fixture.ok("dpkg -i /root/trunkline.deb");
-        assert!(installed.contains("sudo trunkline setup"), "{installed}");
+        assert!(installed.contains("sudo trunkline expose --all"), "{installed}");
         fixture
     }
 
@@ -77,7 +77,7 @@ fn package_installs_upgrades_and_uninstalls() {
     pings.stdout(Stdio::piped());
     let pings = fixture.router.spawn(pings).unwrap();
     let upgraded = fixture.ok("dpkg -i /root/trunkline.deb");
-    assert!(!upgraded.contains("trunkline setup"), "{upgraded}");
+    assert!(!upgraded.contains("trunkline expose"), "{upgraded}");
     assert_eq!(fixture.ok("systemctl is-active trunkline.socket trunkline.service"), "active\nactive");
     assert_ne!(fixture.property("MainPID"), before);
     assert!(fixture.ok("trunkline ps").contains("web"));

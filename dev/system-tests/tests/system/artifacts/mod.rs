@@ -2,6 +2,8 @@
 //!
 //! `steps.sh` has the commands. Every host is Debian, so the RPM's dependencies are not resolved.
 
+mod installer;
+
 use std::path::PathBuf;
 
 use testkit::{Host, Machine, Ping, cached, until};

@@ -24,7 +24,7 @@ install_tarball() {
     unpacked/install.sh >output
     mv etcd /usr/bin/etcd
     grep -F 'apt install etcd-server' output
-    grep -F 'sudo trunkline setup' output
+    grep -F 'sudo trunkline expose --all' output
 }
 upgrade_tarball() {
     # An upgrade keeps the settings, and removes the files that the new version does not have.

@@ -14,7 +14,7 @@ const BUILD_VARIABLES: [&str; 5] =
 
 pub(crate) struct Lan {
     _dhcp: DhcpServer,
-    pub(super) router: Host,
+    pub(crate) router: Host,
     pub(crate) host1: Host,
     pub(super) host2: Host,
     pub(crate) laptop: Host,

@@ -24,7 +24,7 @@ use lan::Node;
 use runner::{run_page, run_section};
 use testkit::until;
 
-fn repository() -> &'static Path {
+pub(crate) fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
 }
 

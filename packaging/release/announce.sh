@@ -1,0 +1,16 @@
+#!/bin/sh
+# Makes the README and the guide name the downloads of the GitHub repository $1. Run it once, before the first tag.
+set -eu
+case ${1-} in
+*/*/* | *[!A-Za-z0-9/._-]*) repository= ;;
+# Docker accepts only lowercase names, and GitHub ignores the case.
+?*/?*) repository=$(echo "$1" | tr '[:upper:]' '[:lower:]') ;;
+*) repository= ;;
+esac
+[ -n "$repository" ] || { echo "usage: $0 OWNER/REPOSITORY" >&2; exit 2; }
+cd "$(dirname "$0")/../.."
+
+command="curl -fsSL https://github.com/$repository/releases/latest/download/install.sh | sudo sh"
+sed -i -e "s,^There are no downloads yet\..*,To install the latest release instead\, without Rust:\n\`$command\`.," \
+    -e 's/| Installation | Build from source |/| Installation | One command, signed |/' README.md
+sed -i -e '/^There are no downloads yet\./,/^$/d' -e "s,OWNER/REPOSITORY,$repository,g" docs/getting-started/install.md
