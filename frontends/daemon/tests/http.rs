@@ -5,15 +5,17 @@
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use api::call::{self, Call};
 use api::{Client, ClientError, ErrorBody};
-use engine::{Engine, EngineConfig};
+use engine::{Engine, EngineConfig, Outcome};
 use kernel::fake::FakeKernel;
 use model::request::{ConnectRequest, EndpointSpec, Target};
-use model::view::{Event, NetworkView, StoreState};
-use model::{NetworkSpec, Timestamp};
+use model::view::{Event, Finding, NetworkView, StoreState};
+use model::{FindingCode, NetworkSpec, Subject, Timestamp};
 use store::Redb;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -23,25 +25,26 @@ use tokio::task::JoinHandle;
 type Server = JoinHandle<()>;
 
 /// Serves a new engine's API on the socket `s` in `directory`.
-fn serve(runtime: &Runtime, directory: &Path) -> (watch::Sender<bool>, Server) {
+fn serve(runtime: &Runtime, directory: &Path) -> (Arc<Engine>, watch::Sender<bool>, Server) {
     let kernel = FakeKernel::new();
     kernel.add_physical("eth0");
     kernel.add_namespace(Path::new("/proc/thread-self/ns/net"));
     let store = Redb::in_memory().unwrap();
     let engine = Engine::open(EngineConfig::new(directory), Arc::new(kernel), Arc::new(store)).unwrap();
     let (stop, stopping) = watch::channel(false);
-    let router = trunkline_daemon::router(engine, stopping.clone());
+    let router = trunkline_daemon::router(Arc::clone(&engine), stopping.clone());
     let listener = UnixListener::bind(directory.join("s")).unwrap();
     let _guard = runtime.enter();
     let server =
         trunkline_daemon::Server::start(vec![(listener, router, trunkline_daemon::Limits::API)], stopping).unwrap();
-    (stop, runtime.spawn(server.join()))
+    (engine, stop, runtime.spawn(server.join()))
 }
 
 /// An API server that listens in a temporary directory.
 struct TestServer {
     directory: TempDir,
     runtime: Runtime,
+    engine: Arc<Engine>,
     stop: watch::Sender<bool>,
     server: Server,
 }
@@ -50,8 +53,8 @@ impl TestServer {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let runtime = trunkline_daemon::Server::runtime().unwrap();
-        let (stop, server) = serve(&runtime, directory.path());
-        Self { directory, runtime, stop, server }
+        let (engine, stop, server) = serve(&runtime, directory.path());
+        Self { directory, runtime, engine, stop, server }
     }
 
     fn socket(&self) -> PathBuf {
@@ -240,17 +243,23 @@ fn prune_rejects_query_parameters_and_removes_nothing() {
 const OVERFLOW_EVENTS: usize = engine::EVENT_LOG_CAPACITY + MAX_IN_FLIGHT_EVENTS;
 
 /// Upper bound for the number of events buffered in the socket and the server for a client that is not reading.
-const MAX_IN_FLIGHT_EVENTS: usize = 2048;
+const MAX_IN_FLIGHT_EVENTS: usize = 1024;
 
-/// Generates `count` events by alternately creating and removing a network.
-fn generate_events(fixture: &TestServer, count: usize) {
-    let mut client = fixture.client();
-    for n in 0..count {
-        match n % 2 {
-            0 => drop(client.send(&call::create_network(&spec("mcv"))).unwrap()),
-            _ => drop(client.send(&call::remove_network("mcv")).unwrap()),
-        }
-    }
+/// The least size of a generated event. [`MAX_IN_FLIGHT_EVENTS`] of them exceed a socket's buffer several times over.
+const EVENT_BYTES: usize = 1024;
+
+/// Emits the event with this `number`, which raises a finding if it is even, and clears that finding if it is odd.
+///
+/// This needs neither a request nor a transaction, so thousands of events are cheap.
+fn emit_event(fixture: &TestServer, number: usize) {
+    let outcome = if number.is_multiple_of(2) {
+        let problem = "x".repeat(EVENT_BYTES);
+        let name = (number / 2).to_string();
+        Outcome::Confirmed(Finding::new(FindingCode::GatewayUnreachable, Subject::Network, &name, problem).into())
+    } else {
+        Outcome::Passed
+    };
+    fixture.engine.diagnosis().record("events", "mcv", Instant::now(), outcome);
 }
 
 /// Subscribes to events and stops reading after the HTTP status code.
@@ -264,7 +273,7 @@ fn stalled_subscriber(fixture: &TestServer) -> UnixStream {
 #[test]
 fn slow_subscriber_is_disconnected_without_affecting_others() {
     let fixture = TestServer::start();
-    generate_events(&fixture, 1);
+    emit_event(&fixture, 0);
     let follow = |on_event: &mut dyn FnMut(usize) -> bool| {
         let mut events: Vec<Event> = Vec::new();
         let result = fixture.client().lines(&call::events(Some(Timestamp(0)), true), None, |event| {
@@ -276,6 +285,7 @@ fn slow_subscriber_is_disconnected_without_affecting_others() {
     let stalled = stalled_subscriber(&fixture);
     let (started_tx, started_rx) = std::sync::mpsc::channel();
     let (resume_tx, resume_rx) = std::sync::mpsc::channel::<()>();
+    let read_by_quick = &AtomicUsize::new(0);
     let (slow, quick) = std::thread::scope(|scope| {
         let slow_started_tx = started_tx.clone();
         let slow = scope.spawn(move || {
@@ -292,12 +302,16 @@ fn slow_subscriber_is_disconnected_without_affecting_others() {
                 if count == 1 {
                     started_tx.send(()).unwrap();
                 }
+                read_by_quick.store(count, Ordering::SeqCst);
                 count <= OVERFLOW_EVENTS
             })
         });
         started_rx.iter().take(2).for_each(drop);
-        fixture.client().send(&call::remove_network("mcv")).unwrap();
-        generate_events(&fixture, OVERFLOW_EVENTS - 1);
+        for number in 1..=OVERFLOW_EVENTS {
+            // Events are cheaper to emit than to read, and the quick subscriber must not fall behind too.
+            testkit::until!(number - read_by_quick.load(Ordering::SeqCst) < MAX_IN_FLIGHT_EVENTS);
+            emit_event(&fixture, number);
+        }
         let quick = quick.join().unwrap();
         resume_tx.send(()).unwrap();
         (slow.join().unwrap(), quick)
@@ -305,11 +319,10 @@ fn slow_subscriber_is_disconnected_without_affecting_others() {
     let (events, result) = quick;
     result.unwrap();
     assert_eq!(events.len(), OVERFLOW_EVENTS + 1);
-    let actions = ["create", "remove"].into_iter().cycle();
-    assert!(
-        events.iter().map(|event| event.action.as_str()).eq(actions.take(OVERFLOW_EVENTS + 1)),
-        "events are missing or out of order"
-    );
+    for (number, event) in events.iter().enumerate() {
+        assert_eq!(event.name, (number / 2).to_string(), "events are missing or out of order");
+        assert_eq!(event.action, ["raise", "clear"][number % 2]);
+    }
     let (received, result) = slow;
     assert!(received.len() < MAX_IN_FLIGHT_EVENTS, "{} events were buffered for the slow subscriber", received.len());
     assert_eq!(received, events[..received.len()]);
@@ -339,7 +352,13 @@ fn shutdown_closes_streams_and_idle_connections() {
 fn shutdown_does_not_hang_on_stalled_subscriber() {
     let fixture = TestServer::start();
     let stalled_subscriber = stalled_subscriber(&fixture);
-    generate_events(&fixture, MAX_IN_FLIGHT_EVENTS);
+    for number in 0..MAX_IN_FLIGHT_EVENTS {
+        emit_event(&fixture, number);
+    }
+    // By the time that a later subscriber has read all events, the server is blocked on the stalled one.
+    let reader = subscribe(&fixture, call::events(Some(Timestamp(0)), true));
+    assert_eq!(reader.iter().take(MAX_IN_FLIGHT_EVENTS).count(), MAX_IN_FLIGHT_EVENTS);
+
     let TestServer { runtime, stop, server, .. } = fixture;
     stop.send_replace(true);
     runtime.block_on(server).unwrap();
@@ -351,7 +370,7 @@ fn client_reconnects_after_daemon_restart() {
     let fixture = TestServer::start();
     let mut client = fixture.client();
     client.send(&call::status()).unwrap();
-    let TestServer { runtime, stop, server, directory } = fixture;
+    let TestServer { runtime, stop, server, directory, .. } = fixture;
     stop.send_replace(true);
     runtime.block_on(server).unwrap();
     let unreachable = client.send(&call::status()).unwrap_err();
