@@ -259,12 +259,15 @@ fn probe_is_repeated_if_the_last_solicitation_may_have_preceded_a_watch() {
     const SOLICIT: Class = Class::Solicit(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)));
     const SOLICITED: Seen = Some(&[(SOLICIT, true)]);
     const ARRIVED: Seen = Some(&[(SOLICIT, false)]);
+    const UNRELATED: Class = Class::Solicit(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9)));
     let given_up = |hosts| Script::new(hosts, Outcome::Error("No route to host".into()));
     for (name, second, probes) in [
         ("seen by both", [SOLICITED, ARRIVED], 2),
         ("before both watches", [NOTHING, NOTHING], 3),
         ("before the destination's watch", [SOLICITED, NOTHING], 3),
         ("before the source's watch", [NOTHING, ARRIVED], 3),
+        ("both saw only another one", [Some(&[(UNRELATED, false)]), Some(&[(UNRELATED, true)])], 3),
+        ("the destination saw only another one", [SOLICITED, Some(&[(UNRELATED, true)])], 3),
     ] {
         // The last probe starts its own solicitations, so a fourth one would show nothing new.
         let scripts =

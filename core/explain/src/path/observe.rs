@@ -49,7 +49,7 @@ impl<'a> Path<'a> {
             if outcome == Outcome::PortInUse {
                 continue;
             }
-            if was_soliciting && !is_last && self.missed_solicitation(&round) {
+            if was_soliciting && !is_last && self.missed_solicitation(case, &round) {
                 was_soliciting = false;
                 continue;
             }
@@ -92,11 +92,18 @@ impl<'a> Path<'a> {
     ///
     /// The kernel gives up on a neighbor one second after its last solicitation. A probe in that second fails without
     /// causing any packet, and the next one starts over. Watches start one after another, so only one end may have
-    /// seen that solicitation.
-    fn missed_solicitation(&self, round: &Round) -> bool {
-        let is_unresolved = round.hops_of(Class::Request).next().is_none();
+    /// seen that solicitation. Those for other addresses, which any LAN has, say nothing about it.
+    fn missed_solicitation(&self, case: &Case<'_>, round: &Round) -> bool {
+        if round.hops_of(Class::Request).next().is_some() {
+            return false;
+        }
+
+        let next_hop = match self.source.site.as_ref().and_then(|site| case.route_to(site, self.to.ip())) {
+            Some(Route::Via { gateway: Some(gateway), .. }) => gateway,
+            _ => self.to.ip(),
+        };
         let mut ends = [&self.source, &self.destination].into_iter().filter_map(|side| side.site.as_ref());
-        is_unresolved && ends.any(|site| !saw_solicitation(round, site))
+        ends.any(|site| !saw_solicitation(round, site, next_hop))
     }
 
     /// Returns the container to which the request was last sent: a router, or the target of a NAT rule. The latter
@@ -126,8 +133,8 @@ fn solicitations(round: &Round) -> impl Iterator<Item = Hop<'_>> {
     round.hops().filter(|hop| matches!(hop.seen.class, Class::Solicit(_)))
 }
 
-fn saw_solicitation(round: &Round, site: &Site) -> bool {
-    solicitations(round).any(|hop| hop.at.site == site)
+fn saw_solicitation(round: &Round, site: &Site, target: IpAddr) -> bool {
+    round.hops_of(Class::Solicit(target)).any(|hop| hop.at.site == site)
 }
 
 /// Returns the packets that a failed round depended on: the probe, its tunnels and its neighbors.
