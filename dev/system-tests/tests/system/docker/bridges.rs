@@ -36,7 +36,7 @@ fn start(node: &DockerHost<'_>, port: u16, [first, second]: [&str; 2], is_late: 
 
 /// Checks high TCP and UDP ports, and the `published` one on the LAN addresses, with a strict reverse path filter.
 fn assert_all_ports_answer(lan: &DualStackLan, server: &Server, published: u16) {
-    server.run(lan, "sysctl -w net.ipv4.conf.all.rp_filter=1");
+    server.set_rp_filter(1);
     let inside = exchange::namespace(&server.pid);
     let on_host = ["192.168.1.10", "fd00:1::10"].map(|host| host.parse().unwrap());
 

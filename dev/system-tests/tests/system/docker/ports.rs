@@ -206,7 +206,7 @@ fn only_a_container_with_net_admin_routes_into_its_bridge() {
     let lan = DualStackLan::new();
     let node = DockerHost::start(&lan.host);
     // Docker's own rules would see the bridge's packets, but only on hosts with this module.
-    lan.host.run("sysctl", ["-e", "net.bridge.bridge-nf-call-iptables=0"]).unwrap();
+    let _ = lan.host.sysctl("net/bridge/bridge-nf-call-iptables", "0");
     node.docker(&format!("{MACVLAN} {LAN} lan"));
     node.docker("network create --subnet 10.8.0.0/24 backend");
     node.start_container("--net backend --ip 10.8.0.50", "db");

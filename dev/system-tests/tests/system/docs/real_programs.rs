@@ -99,7 +99,7 @@ fn podman_container_routes_only_with_net_admin() {
     let lan = Lan::new();
     let host = server(&lan);
     host.machine.import_busybox("podman").unwrap();
-    lan.host1.run("sysctl", ["-e", "net.bridge.bridge-nf-call-iptables=0"]).unwrap();
+    let _ = lan.host1.sysctl("net/bridge/bridge-nf-call-iptables", "0");
     host.ok("podman network create --disable-dns --subnet 10.8.0.0/24 backend");
     host.ok("podman run -d --name db --network backend --ip 10.8.0.50 --cap-add NET_ADMIN busybox sleep 600");
     host.ok("podman exec db ip route add 192.168.1.0/24 via 10.8.0.51");

@@ -18,7 +18,7 @@ const CLIENTS: [(&str, &str); 4] = [
     ("a blackhole", "ip route add blackhole default"),
     (
         "wg-quick",
-        "ip route add default dev wg0 table 51820; sysctl -qw net.ipv4.conf.all.src_valid_mark=1
+        "ip route add default dev wg0 table 51820; echo 1 >/proc/sys/net/ipv4/conf/all/src_valid_mark
          ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
     ),
     (
