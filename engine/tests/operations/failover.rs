@@ -26,6 +26,8 @@ fn setup(driver: &str, failover: &str, endpoint: EndpointSpec) -> Cluster {
     cluster.hosts[0].engine().create_network(&spec(driver, "n", &[SUBNET], &options)).unwrap();
     cluster.await_network("n");
     cluster.hosts[1].attach_as("n", "old", endpoint).unwrap();
+    // The store reserves no MAC addresses on a LAN, so the first host rejects one only once it has seen the record.
+    until!(cluster.hosts[0].engine().endpoints().len() == 1);
     cluster
 }
 
