@@ -464,3 +464,21 @@ fn mac_address_is_unique_per_parent() {
     assert_ne!(other.mac, first.mac);
     assert_eq!(fixture.findings(), [""; 0]);
 }
+
+/// The fixture never audits, so only the engine's own retries can reserve the port.
+#[test]
+fn published_port_is_reserved_again_without_an_audit() {
+    let mut fixture = TestEngine::new();
+    fixture.create(&spec("overlay", "n", &["10.9.0.0/24"], &[])).unwrap();
+    fixture.sandbox("a");
+    let publishing = EndpointSpec { publish: vec!["8080:80".parse().unwrap()], ..EndpointSpec::default() };
+    fixture.connect("n", "a", publishing).unwrap();
+
+    fixture.process.taken_ports.lock().unwrap().insert(8080);
+    fixture.reopen();
+    let findings = fixture.findings();
+    assert!(findings.iter().any(|finding| finding.contains("8080")), "{findings:?}");
+
+    fixture.process.taken_ports.lock().unwrap().clear();
+    until!(fixture.findings().is_empty());
+}

@@ -5,7 +5,7 @@ mod sysctls;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use testkit::{Host, Sandbox, TestDaemon, until};
 
@@ -167,11 +167,9 @@ fn port_taken_during_daemon_outage_is_reported() {
     let sockets = advice::run(&daemon, &found.stdout, "ss -");
     let listener = sockets.lines().find(|line| line.contains(":8080 ")).unwrap();
     assert!(listener.contains(&format!("pid={},", std::process::id())), "{sockets}");
-    // The daemon reserves the port again soon after it is released, without waiting for the periodic audit.
+    // The daemon reserves the port again after it is released.
     drop(other);
-    let start = Instant::now();
     until!(!degraded(&daemon));
-    assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
     ok(&daemon, "check");
 }
 

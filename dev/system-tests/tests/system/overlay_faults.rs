@@ -2,13 +2,18 @@
 //!
 //! A background ping checks that unaffected traffic loses no packets. Afterward, each host must converge on the store.
 
+use std::process::Command;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use testkit::{EtcdOptions, Sandbox, StoreServer, until};
+use kernel::Rtnl;
+use model::request::{ConnectRequest, EndpointSpec, Target};
+use testkit::{EtcdOptions, Host, Sandbox, StoreServer, Switch, until, until_eq};
 
 use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
+use crate::fixtures::test_engine::{TestEngine, VTEP, spec};
 
 /// A delay long enough for a host's store lease to expire.
 const LEASE_EXPIRY_DELAY: Duration = Duration::from_secs(20);
@@ -239,13 +244,47 @@ fn daemon_failure_keeps_peers_while_vtep_responds() {
     cluster.converge("net", 2);
 }
 
-/// Waits for `condition`, with a timeout that allows for event-driven repair but not for the periodic audit.
-fn wait_for_repair(condition: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < Duration::from_secs(20), "timed out waiting for event-driven repair");
-        thread::sleep(Duration::from_millis(50));
+/// Commands that break the interfaces in an overlay's namespace.
+const LINK_DAMAGE: [&str; 6] = [
+    "ip link set vxlan0 nomaster",
+    "ip link set vxlan0 down",
+    "ip link set br0 down",
+    "ip link set veth0 nomaster",
+    "ip link set veth0 down",
+    "ip link set vxlan0 mtu 1000",
+];
+
+/// This engine never audits, so only a notification from the kernel can cause a repair.
+#[test]
+fn damaged_links_are_repaired_without_an_audit() {
+    let switch = Switch::plain().unwrap();
+    let host = Arc::new(Host::joined("host", &switch, &format!("{VTEP}/24")).unwrap());
+    let kernel = host.enter(|| Rtnl::open().unwrap()).unwrap();
+    let engine_host = Arc::clone(&host);
+    let fixture = TestEngine::with(kernel, Box::new(move |inside| engine_host.enter(inside).unwrap()));
+    let sandbox = Sandbox::new().unwrap();
+
+    let engine = &fixture.engine;
+    let target = Target::Path(sandbox.path());
+    let request = ConnectRequest { target: target.clone(), endpoint: EndpointSpec::default(), define: None };
+    host.enter(|| engine.create_network(&spec("overlay", "net", &["10.9.0.0/24"], &[])).unwrap()).unwrap();
+    host.enter(|| engine.connect("net", &request).unwrap()).unwrap();
+
+    let overlay = Sandbox::open(&engine.network("net").unwrap().netns.unwrap()).unwrap();
+    let inside = |line: &str| {
+        let output = overlay.enter(|| Command::new("sh").args(["-c", line]).output().unwrap()).unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let links = || inside("ip -o link show up | grep -oE ': [a-z0-9]+[:@]|mtu [0-9]+|master [a-z0-9]+' | sort");
+    let healthy = links();
+    for line in LINK_DAMAGE {
+        inside(line);
+        until_eq(line, &healthy, links);
     }
+
+    host.enter(|| engine.disconnect("net", &target).unwrap()).unwrap();
+    host.enter(|| engine.remove_network("net").unwrap()).unwrap();
 }
 
 #[test]
@@ -265,18 +304,10 @@ fn manual_kernel_changes_are_repaired() {
         until!(cluster.drift(0, "net").is_empty());
         cluster.ok(0, "exec c0 ping -c 1 10.9.0.11");
     }
-    for line in [
-        "ip link set vxlan0 nomaster",
-        "ip link set vxlan0 down",
-        "ip link set br0 down",
-        "ip link set veth0 nomaster",
-        "ip link set veth0 down",
-        "ip link set vxlan0 mtu 1000",
-    ] {
+    for line in LINK_DAMAGE {
         let output = cluster.inside(0, "net", line);
         assert!(output.success(), "{output}");
-        // The repair must be triggered by a netlink notification, not by the periodic audit.
-        wait_for_repair(|| cluster.cli(0, "check").success() && cluster.drift(0, "net").is_empty());
+        until!(cluster.cli(0, "check").success() && cluster.drift(0, "net").is_empty());
         cluster.ok(0, "exec c0 ping -c 1 -W 1 10.9.0.11");
     }
     for line in ["ip link del vxlan0", "ip link del br0"] {

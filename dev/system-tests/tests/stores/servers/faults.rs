@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use store::{Error, Options, Store, Txn};
 use testkit::{StoreCluster, StoreServer, until};
 
-use super::{Load, Mirror, Written, check, fails_in_time, is_reachable, open, options, retry};
+use super::{Load, Mirror, Written, assert_requests_fail, check, is_reachable, open, options, retry};
 
 /// Stops the load and checks that the store and the watch both reflect every applied write.
 pub(crate) fn stop_and_verify(store: &dyn Store, load: Load, mirror: &mut Mirror) {
@@ -49,7 +49,7 @@ pub(crate) fn client_recovers_from_server_pause_longer_than_lease<'h, S: StoreSe
     server.pause().unwrap();
     let start = Instant::now();
     until("store is reported unreachable", || !is_reachable(&*store));
-    fails_in_time(&*store, &server.address().to_string());
+    assert_requests_fail(&*store, &server.address().to_string());
     until("watch is reported disconnected", || mirror.is_disconnected());
     sleep(outage.saturating_sub(start.elapsed()));
     server.resume().unwrap();
@@ -71,7 +71,7 @@ pub(crate) fn operations_fail_without_quorum<'h, S: StoreServer<'h>>(cluster: &m
     cluster.members[0].kill9().unwrap();
     cluster.members[2].kill9().unwrap();
     until("store is reported unreachable", || !is_reachable(store));
-    fails_in_time(store, "127.");
+    assert_requests_fail(store, "127.");
 }
 
 /// Restores an old snapshot and checks that a running watch reports the rollback. Returns the server, the store and the

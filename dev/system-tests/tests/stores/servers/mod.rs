@@ -195,15 +195,14 @@ pub(crate) fn check(store: &dyn Store, written: &Written) {
     }
 }
 
-/// Asserts that reads and writes fail in bounded time during an outage, with an error that contains `address`.
-pub(crate) fn fails_in_time(store: &dyn Store, address: &str) {
+/// Asserts that reads and writes give up during an outage, with an error that contains `address`.
+///
+/// The caller ends the outage only afterward, so a request without a deadline would never return.
+pub(crate) fn assert_requests_fail(store: &dyn Store, address: &str) {
     let read = || store.get("x").map(drop);
     let write = || store.commit(Txn::new().put("x", "")).map(drop);
     for operation in [&read as &dyn Fn() -> Result<(), Error>, &write] {
-        let start = Instant::now();
         let error = operation().unwrap_err();
-        // The bound is loose because it only needs to detect a hang.
-        assert!(start.elapsed() < Duration::from_secs(30), "{error}");
         assert!(error.to_string().contains(address), "{error}");
         assert!(matches!(error, Error::Unavailable { .. } | Error::Unknown { .. }), "{error}");
     }
