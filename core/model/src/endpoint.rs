@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::web::{UrlSettings, WebPort};
 use crate::{
@@ -154,7 +154,11 @@ impl Attachment {
 }
 
 /// The stored record of an endpoint. It is written in the same transaction as its address claims.
+///
+/// In JSON, `name` is the name of a runtime's container once that is known, as in libnetwork's records. [`Self::name`]
+/// is then in `unique_name`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Endpoint {
     /// Record schema version.
     pub schema: u32,
@@ -231,6 +235,38 @@ pub struct Endpoint {
     pub fingerprint: u32,
     /// Creation time.
     pub created: Timestamp,
+}
+
+/// An endpoint in JSON. A container's name can change, and another host can have it too, so it is never a key.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    #[serde(flatten, with = "Endpoint")]
+    endpoint: Endpoint,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unique_name: Option<Name>,
+}
+
+impl Serialize for Endpoint {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut record = Record { endpoint: self.clone(), unique_name: None };
+        if self.has_runtime()
+            && let Some(name) = &self.container.name
+        {
+            record.endpoint.name = name.clone();
+            record.unique_name = Some(self.name.clone());
+        }
+        record.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Endpoint {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let Record { mut endpoint, unique_name } = Record::deserialize(deserializer)?;
+        if let Some(name) = unique_name {
+            endpoint.name = name;
+        }
+        Ok(endpoint)
+    }
 }
 
 fn is_zero(number: &u32) -> bool {
