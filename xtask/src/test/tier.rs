@@ -32,7 +32,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "cni::runtimes::containerd_",
     "docker::driver_supports_",
     "docker_calls::recording::containers_",
-    "docker_overlay::overlay_walkthrough_",
+    "docker_overlay::article::",
     "podman::macvlan_containers_",
     "podman::overlay_connects_",
     "run::command_",

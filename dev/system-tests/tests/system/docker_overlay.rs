@@ -1,5 +1,6 @@
 //! Tests of an overlay that spans two Docker hosts with a shared etcd.
 
+mod article;
 mod by_name;
 mod host_cost;
 mod mss;
@@ -21,70 +22,6 @@ fn node<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>, n: usize) -> DockerH
     let store = format!("etcd://{}", etcd.addresses());
     let host = &underlay.hosts[n];
     DockerHost::start_with(host, &["--store", &store, "--advertise", "eth0", "--host-name", host.name()])
-}
-
-/// Runs a command in the overlay's network namespace and returns stdout.
-fn run_in_overlay(node: &DockerHost<'_>, network: &str, command: &str) -> String {
-    let netns = node.inspect(network)["netns"].as_str().unwrap().to_owned();
-    node.host.run("sh", ["-c", &format!("nsenter --net={netns} {command}")]).unwrap().stdout
-}
-
-#[test]
-fn overlay_walkthrough_works_with_docker() {
-    let underlay = Underlay::new(2);
-    let etcd = underlay.etcd(1);
-    let nodes = [node(&underlay, &etcd, 0), node(&underlay, &etcd, 1)];
-    let [docker0, docker1] = &nodes;
-    docker0.docker(&format!("{OVERLAY} --internal --subnet 192.168.0.0/24 -o name=demonet demonet"));
-    docker0.start_container("--net demonet --ip 192.168.0.100", "C0");
-    // The same command on the second host joins the overlay.
-    until("the network is known", || docker1.daemon.cli(["network", "inspect", "demonet"]).unwrap().success());
-    // Docker allows `--ip` only on networks that were created with `--subnet`.
-    docker1.docker(&format!("{OVERLAY} --internal --subnet 192.168.0.0/24 -o name=demonet demonet"));
-    docker1.start_container("--net demonet --ip 192.168.0.2", "C2");
-    docker1.ping("C2", "192.168.0.100");
-    docker0.ping("C0", "192.168.0.2");
-    // The hosts are connected by VXLAN with VNI 256.
-    let links = run_in_overlay(docker1, "demonet", "ip -d link show vxlan0");
-    assert!(links.contains("vxlan id 256"), "{links}");
-    assert!(links.contains("dstport 4789"), "{links}");
-    assert!(links.contains("mtu 1450"), "{links}");
-    // Neighbor and FDB entries are installed before any traffic flows, and ARP is answered by proxy.
-    docker0.start_container("--net demonet --ip 192.168.0.200", "C1");
-    until("C1 is in the tables of the other host", || {
-        let known = run_in_overlay(docker1, "demonet", "ip neigh show dev vxlan0");
-        known.contains("192.168.0.200 lladdr 02:42:c0:a8:00:c8 PERMANENT")
-    });
-    let forwarding = run_in_overlay(docker1, "demonet", "bridge fdb show dev vxlan0");
-    assert!(forwarding.contains("02:42:c0:a8:00:c8 dst 192.168.56.11 "), "{forwarding}");
-    docker1.ping("C2", "192.168.0.200");
-    assert!(docker1.inside("C2", "ip neigh").contains("02:42:c0:a8:00:c8"));
-    // An internal network has no default route.
-    assert!(!docker1.inside("C2", "ip route").contains("default"));
-    // An address in use on one host is rejected on the other.
-    docker1
-        .assert_fails("run --rm --net demonet --ip 192.168.0.100 busybox true", &["192.168.0.100", "[address_in_use]"]);
-    // Each endpoint record contains its host's VTEP address.
-    let endpoints = docker1.json("endpoint ls");
-    let at = |address: &str| {
-        let all = endpoints.as_array().unwrap().iter();
-        all.filter(|e| e["addresses"][0] == address).map(|e| e["locator"].clone()).collect::<Vec<Value>>()
-    };
-    assert_eq!(at("192.168.0.200/24"), ["192.168.56.11"]);
-    assert_eq!(at("192.168.0.2/24"), ["192.168.56.12"]);
-    nodes.iter().for_each(DockerHost::check);
-    docker0.docker("rm -f C0 C1");
-    until("their entries are gone", || {
-        run_in_overlay(docker1, "demonet", "ip neigh show dev vxlan0 nud permanent").is_empty()
-    });
-    // The overlay exists until the last Docker host removes it.
-    docker1.docker("rm -f C2");
-    docker1.docker("network rm demonet");
-    docker0.docker("network rm demonet");
-    for node in &nodes {
-        until("nothing is left", || node.ok("network ls -q").is_empty() && node.endpoints().is_empty());
-        node.check();
-    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use testkit::{ConsulOptions, ConsulServer, Host, StoreServer, TestDaemon, until}
 use crate::fixtures::cluster::Underlay;
 
 /// The walkthrough's script for listing endpoints, changed to use `urllib` instead of the `consul` module.
-const ENDPOINTS: &str = r#"
+pub(crate) const ENDPOINTS: &str = r#"
 import json, base64, urllib.request
 url = "http://192.168.56.5:8500/v1/kv/docker/network/v1.0/endpoint/?recurse"
 endpoints = json.load(urllib.request.urlopen(url))

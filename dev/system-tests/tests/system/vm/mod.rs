@@ -10,6 +10,7 @@ mod examples;
 mod host_access;
 mod ipvlan;
 mod macvlan;
+mod many_vlans;
 mod multicast;
 mod policy;
 mod policy_ipvlan;
