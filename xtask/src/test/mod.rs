@@ -1,6 +1,6 @@
 //! `cargo xtask test`: builds the selected tests once, then runs the host and virtual machine suites concurrently.
 //!
-//! cargo-nextest schedules, retries and times out the tests within each suite; see `.config/nextest.toml`.
+//! cargo-nextest schedules and times out the tests within each suite; see `.config/nextest.toml`.
 
 mod build;
 mod needs;
@@ -107,7 +107,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let early = Need::of(DEFAULT_SYSTEM_TESTS.iter().copied().filter(|_| !args.is_filtered()));
     let mut runner = build(&targets, args.selection(), &early)?;
     if !args.is_filtered() {
-        check_default_tier(&runner)?;
+        check_named_tests(&runner)?;
     }
     let mut queues = args.queues()?;
     queues.push(vec![suite::lifecycle(args.extended)]);
@@ -139,12 +139,12 @@ fn build(targets: &[String], selection: String, needs: &BTreeSet<Need>) -> Resul
     installed.and(runner)
 }
 
-/// Fails if a test of the default tier was renamed, which would silently move it to the other tier.
-fn check_default_tier(runner: &Runner) -> Result<(), Error> {
+/// Fails if a test that xtask selects by name was renamed, which would silently change where it runs.
+fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all(suite::SYSTEM_TESTS)?;
-    let stale = DEFAULT_SYSTEM_TESTS.iter().filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
-    let violations: Vec<_> =
-        stale.map(|prefix| format!("{prefix} in xtask/src/test/tier.rs matches no test")).collect();
+    let named = DEFAULT_SYSTEM_TESTS.iter().chain(suite::BPF_TESTS);
+    let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
+    let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }
 }
 

@@ -31,11 +31,16 @@ const ARTIFACTS_ENV: &str = "TRUNKLINE_ARTIFACTS";
 
 /// Tests that take a minute or more under emulation. Similar tests run on the host, or with other drivers.
 const SLOW_IN_VM: &str = "test(/^vm::(crash|demo|docker|encryption|engine_faults|examples|multicast|route_export)::/) \
+    | test(/^vm::many_vlans::/) \
     | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_|overlay_link_|.*_ipv6)|ipvlan::(bandwidth_|names_))/) \
     | test(/^vm::rootless::guard_/)";
 
 /// The tests that run on the oldest kernel, which lacks some features that the others need.
 const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::|policy::checksum_)/)";
+
+/// The tests that load the BPF program and send packets through it. Each kernel's verifier has its own limits, and the
+/// program reads private fields of `sk_buff`, so these run on every kernel series.
+pub(super) const BPF_TESTS: &[&str] = &["vm::policy::checksum_offload_cannot_", "vm::policy::connections_last_"];
 
 /// How a suite is executed.
 pub(super) enum Kind {
@@ -124,17 +129,32 @@ pub(super) enum VmTests<'a> {
 /// Returns the standard suites as queues that run concurrently.
 pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Suite>> {
     let mut queues: Vec<Vec<Suite>> = match vm_tests {
-        VmTests::OnHost => Vec::new(),
-        VmTests::Quick => vec![vec![Suite::in_vm(KERNELS[0], &format!("not ({SLOW_IN_VM})"))]],
+        VmTests::OnHost => vec![bpf_on_other_kernels()],
+        VmTests::Quick => {
+            let mut queue = vec![Suite::in_vm(KERNELS[0], &format!("not ({SLOW_IN_VM})"))];
+            queue.extend(bpf_on_other_kernels());
+            vec![queue]
+        }
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
-    let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
+    let in_vm = if matches!(vm_tests, VmTests::OnHost) { "none()" } else { FULL_KERNEL };
     let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {LONG} | {ARTIFACTS}");
     let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
     queues.push(host);
     queues
+}
+
+/// Returns a short suite for the oldest kernel series, and one for the newest.
+fn bpf_on_other_kernels() -> Vec<Suite> {
+    if !cfg!(target_arch = "x86_64") {
+        eprintln!("warning: the BPF program is tested on other kernels only on x86-64");
+        return Vec::new();
+    }
+
+    let filter = format!("test(/^({})/)", BPF_TESTS.join("|"));
+    vec![Suite::in_vm(OLDEST_KERNEL, &filter), Suite::in_vm(KERNELS[1], &filter)]
 }
 
 /// Returns the extended suites as queues that run concurrently.
