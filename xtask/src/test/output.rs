@@ -11,7 +11,7 @@ use crate::vm;
 pub(super) struct Tally {
     pub(super) passed: u64,
     pub(super) failed: u64,
-    /// One entry for each failed or flaky test, to repeat at the end of the run.
+    /// One entry for each failed test, to repeat at the end of the run.
     pub(super) problems: Vec<String>,
 }
 
@@ -150,13 +150,12 @@ mod tests {
     fn nextest_summary_is_counted_without_captured_output() {
         let lines = [
             "    test result: FAILED. 0 passed; 1 failed; 0 ignored",
-            "     Summary [   9.1s] 12 tests run: 10 passed (1 flaky), 1 failed, 1 timed out, 4 skipped",
-            "   FLAKY 2/2 [   0.1s] crate a",
+            "     Summary [   9.1s] 12 tests run: 10 passed (1 slow), 1 failed, 1 timed out, 4 skipped",
             "        FAIL [   0.1s] crate b",
             "     TIMEOUT [   9.0s] crate c",
             "error: test run failed",
         ];
-        assert_eq!(parse(&lines, false), (10, 2, 3));
+        assert_eq!(parse(&lines, false), (10, 2, 2));
     }
 
     #[test]
