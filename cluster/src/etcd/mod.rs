@@ -42,7 +42,7 @@ impl Version {
         let failed = |message: String| Error::new(ErrorCode::EtcdFailed, message);
         let output = kernel::child::output(Command::new("etcd").arg("--version"), &[], kernel::child::TIMEOUT)
             .map_err(|error| {
-                let hint = Installation::package_hint("etcd-server", Path::exists);
+                let hint = Installation::server_hint("etcd-server", Path::exists);
                 match error.kind() {
                     io::ErrorKind::NotFound => failed(format!("etcd is not installed; hint: {hint}")),
                     _ => failed(format!("failed to run etcd: {error}; hint: {hint}")),

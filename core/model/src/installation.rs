@@ -76,9 +76,25 @@ impl Installation {
         match PACKAGE_MANAGERS.into_iter().find(|(file, _)| exists(Path::new(file))) {
             Some((_, command @ "apt install")) => format!("install it with `{command} {package}`"),
             Some((_, command)) => format!("install it with `{command} {generic_name}`"),
-            None if exists(Path::new("/host/run/trunkline/plugin")) => "the Docker plugin does not include it".into(),
+            None if Self::is_inside_plugin(exists) => "the Docker plugin does not include it".into(),
             None => format!("install {generic_name}"),
         }
+    }
+
+    /// Works like [`Self::package_hint`] for a server that Trunkline runs itself. Debian's package would also start it,
+    /// without authentication.
+    pub fn server_hint(package: &str, exists: impl Fn(&Path) -> bool) -> String {
+        let hint = Self::package_hint(package, &exists);
+        if !exists(Path::new("/run/systemd/system")) {
+            return hint;
+        }
+        let unit = package.trim_end_matches("-server");
+        hint.replace("`apt install", &format!("`systemctl mask {unit} && apt install"))
+    }
+
+    /// Returns whether this process runs in the Docker plugin, which cannot use the host's programs.
+    pub fn is_inside_plugin(exists: impl Fn(&Path) -> bool) -> bool {
+        exists(Path::new("/host/run/trunkline/plugin"))
     }
 }
 
@@ -105,5 +121,13 @@ mod tests {
         assert_eq!(hint(&["/usr/bin/apt-get"]), "install it with `apt install etcd-server`");
         assert_eq!(hint(&["/usr/bin/dnf"]), "install it with `dnf install etcd`");
         assert_eq!(hint(&[]), "install etcd");
+    }
+
+    #[test]
+    fn server_hint_starts_no_server() {
+        let hint = |files| Installation::server_hint("etcd-server", host(files));
+        let debian = hint(&["/usr/bin/apt-get", "/run/systemd/system"]);
+        assert_eq!(debian, "install it with `systemctl mask etcd && apt install etcd-server`");
+        assert_eq!(hint(&["/usr/bin/dnf", "/run/systemd/system"]), "install it with `dnf install etcd`");
     }
 }

@@ -1,7 +1,9 @@
 //! Runs HashiCorp's Serf next to an external store, and connects the engine to it. A managed cluster runs no gossip.
 //!
-//! Serf is optional, because it only carries events. The agent stops with the daemon, but does not leave the cluster,
-//! because a restart is not a departure. `trunkline cluster remove` announces that a host has been removed permanently.
+//! Serf is optional. It carries the join and leave events, and warns the hosts that still use a replaced store.
+//!
+//! The agent stops with the daemon, but does not leave the cluster, because a restart is not a departure.
+//! `trunkline cluster remove` announces that a host has been removed permanently.
 
 mod agent;
 mod backoff;

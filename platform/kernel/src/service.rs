@@ -113,6 +113,8 @@ pub struct Service {
 
 impl Service {
     /// Describes the server whose working directory is `directory`, for the daemon that uses `run_dir`.
+    ///
+    /// Other users must not be able to open `directory`, or they could pose as the server by locking it.
     pub fn new(identity: Identity, directory: PathBuf, run_dir: &Path) -> Self {
         let file = format!("{}.service", identity.unit);
         let has_unit = Installation::UNIT_DIRECTORIES.iter().any(|units| Path::new(units).join(&file).exists());
@@ -137,6 +139,13 @@ impl Service {
         self.directory.join(format!("{}.log", self.identity.program))
     }
 
+    /// Empties the log of a detached server if it has become large.
+    pub fn limit_log(&self) {
+        if fs::metadata(self.log_file()).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
+            let _ = File::create(self.log_file());
+        }
+    }
+
     /// Returns the path of the server's log, or the command that shows it.
     pub fn log_location(&self) -> String {
         match self.runner {
@@ -145,7 +154,7 @@ impl Service {
         }
     }
 
-    /// Starts the server unless it is running, with `command` if it has no unit. Does not wait until it serves requests.
+    /// Starts the server unless it is running, with `command` if it has no unit. Does not wait until it is ready.
     ///
     /// # Errors
     /// Fails with a complete message if the unit or the program cannot be started.
@@ -171,6 +180,7 @@ impl Service {
         }
 
         if self.signal_and_wait(Signal::TERM, STOP_TIMEOUT) || self.signal_and_wait(Signal::KILL, KILL_TIMEOUT) {
+            let _ = fs::remove_file(self.pid_file());
             return Ok(());
         }
         Err(io::Error::other(format!("{} did not exit", self.identity.program)))
@@ -206,11 +216,7 @@ impl Service {
     }
 
     fn spawn(&self, mut command: Command) -> io::Result<()> {
-        let log = OpenOptions::new().create(true).append(true).open(self.log_file())?;
-        if log.metadata()?.len() > MAX_LOG_BYTES {
-            log.set_len(0)?;
-        }
-
+        self.limit_log();
         let handle = File::open(&self.directory)?;
         if handle.try_lock().is_err() {
             return Ok(());
@@ -221,6 +227,7 @@ impl Service {
                 command.env_remove(name);
             }
         }
+        let log = OpenOptions::new().create(true).append(true).open(self.log_file())?;
         // The server inherits the locked directory as its standard input, and enters it after it has dropped its
         // privileges.
         command.stdin(handle).current_dir("/proc/self/fd/0").stdout(log.try_clone()?).stderr(log).process_group(0);

@@ -323,7 +323,7 @@ finding_codes! {
             "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.",
             caused_by: [ISOLATION, &[Self::StoreMemberDown]];
         GossipUnavailable = "gossip_unavailable",
-            "This host sends and receives no gossip events, because Serf is missing or cannot run. Networks still work.",
+            "Serf is missing or cannot run, so this host has no gossip events. Its networks still work.",
             "Install Serf, free its port, or choose another port with the `bind` setting. The daemon keeps trying.",
             severity: Warning;
         HostRemoved = "host_removed",

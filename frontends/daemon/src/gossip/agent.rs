@@ -5,7 +5,7 @@
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kernel::service::{Identity, Service};
+use model::Installation;
 use serde_json::json;
 
 use super::Addresses;
@@ -48,10 +49,8 @@ impl Agent {
     /// Returns a message with a hint, for `check`.
     pub(super) fn start(&self, addresses: Addresses, keyring: Option<&Keyring>) -> Result<(Access, Client), String> {
         if !is_installed() {
-            return Err(format!(
-                "serf is not installed, so this host sends and receives no gossip events; hint: {}",
-                install_hint()
-            ));
+            let effect = "this host hears no gossip events, such as that its store has been replaced";
+            return Err(format!("serf is not installed, so {effect}; hint: {}", install_hint()));
         }
         check_port(addresses.listen)?;
 
@@ -80,6 +79,11 @@ impl Agent {
         // This is how a socket reports its timeout.
         let cause = if error.kind() == ErrorKind::WouldBlock { "timed out".to_owned() } else { error.to_string() };
         format!("serf does not respond: {cause}; hint: see {}", self.service.log_location())
+    }
+
+    /// Keeps the log small, in which strangers can cause any number of lines.
+    pub(super) fn limit_log(&self) {
+        self.service.limit_log();
     }
 
     /// Stops the agent without leaving the cluster, also if an earlier daemon started it.
@@ -117,7 +121,8 @@ impl Agent {
         });
 
         fs::create_dir_all(&self.directory)?;
-        fs::set_permissions(&self.directory, Permissions::from_mode(0o755))?;
+        chown(&self.directory, None, Some(self.service.account.gid))?;
+        fs::set_permissions(&self.directory, Permissions::from_mode(0o750))?;
         if let Some(keys) = keyring {
             self.write(KEYRING_FILE, &json!(keys))?;
             settings["keyring_file"] = KEYRING_FILE.into();
@@ -141,13 +146,13 @@ fn is_installed() -> bool {
     std::env::split_paths(&path).any(|directory| directory.join(IDENTITY.program).is_file())
 }
 
-fn install_hint() -> &'static str {
-    // Debian's package starts an agent of its own on the gossip port. Elsewhere, `serf` is Apache's HTTP library.
-    if Path::new("/usr/bin/apt-get").exists() && Path::new("/run/systemd/system").is_dir() {
-        "run `systemctl mask serf && apt install serf`"
-    } else {
-        "put HashiCorp's serf in /usr/local/bin"
+fn install_hint() -> String {
+    // Except in Debian, the package `serf` is Apache's HTTP library.
+    let is_debian = Path::new("/usr/bin/apt-get").exists();
+    if is_debian || Installation::is_inside_plugin(Path::exists) {
+        return Installation::server_hint("serf", Path::exists);
     }
+    "put HashiCorp's serf in the daemon's /usr/local/bin".to_owned()
 }
 
 /// Fails if the agent could not listen on `address`, which explains more than its exit would.

@@ -105,6 +105,7 @@ impl Supervisor {
                     outcome = Err(io::Error::other("it closed the connection"));
                 } else if must_list.swap(false, Ordering::Relaxed) || listed.elapsed() >= LISTING_INTERVAL {
                     outcome = self.list_members(&mut client);
+                    self.agent.limit_log();
                     listed = Instant::now();
                 } else {
                     outcome = self.send_next_event(&mut client);

@@ -48,8 +48,11 @@ fn local_users_cannot_control_it() {
         assert!(!output.success(), "{output}");
         assert!(output.to_string().contains("Authentication required"), "{output}");
     }
-    let found = as_user(&format!("sh -c 'cat * /proc/{pid}/cmdline /proc/{pid}/environ'"));
-    assert!(found.stdout.contains("serf.json") && !found.stdout.contains(key), "{found}");
+    let found = as_user(&format!("sh -c 'cat serf.json /proc/{pid}/cmdline /proc/{pid}/environ'"));
+    assert!(found.stdout.contains("serf.json"), "{found}");
+    assert!(!found.stdout.contains(key), "{found}");
+    // Whoever can open the directory can take the lock that tells whether the agent runs.
+    assert!(as_user("ls .").stderr.contains("Permission denied"));
 
     assert!(as_user(&format!("serf members -rpc-addr={address} -rpc-auth={key}")).success());
     assert_eq!(agent_pid(daemon), pid);
