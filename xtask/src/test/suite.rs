@@ -22,7 +22,7 @@ const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const LEDGER_SIMULATION: &str = "(package(trunkline-ledger) & test(/^addresses_are_unique_/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
-const LONG: &str = "(test(/^(bystander::extended::|multicast::slow_|runtimes_crash::|cluster_of_1000_)/) \
+const LONG: &str = "(test(/^(bystander::extended::|multicast::slow_|runtimes_crash::)/) \
     | test(/^docs::(real_programs::|popular::|expose::recipes_)/))";
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";

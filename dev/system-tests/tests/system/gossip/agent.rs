@@ -128,11 +128,13 @@ fn only_the_events_need_it() {
     // A warning does not fail the check.
     let report = cluster.ok(0, "check --peers");
     assert!(report.contains("serf is not installed"), "{report}");
+    assert!(report.contains("gossip_unavailable"), "{report}");
 
-    cluster.ok(1, "rm -f db");
+    cluster.ok(1, "stop -t 0 db");
     until!(cluster.peers(0, "net").is_empty());
     etcd.members[0].stop().unwrap();
     until!((0..2).all(|host| cluster.ok(host, "status").contains("unreachable since ")));
+    cluster.ok(1, "rm db");
     cluster.ok(1, start_db);
     until!(is_reachable());
     etcd.members[0].launch().unwrap();
