@@ -34,6 +34,7 @@ const STABLE: Rootfs = Rootfs {
             "docker-cli",
             "docker-compose",
             "etcd-server",
+            "serf",
             "dnsmasq-base",
             "curl",
             "sudo",
@@ -138,7 +139,7 @@ fn download_into(rootfs: &Path, package: &str) -> Result<(), Error> {
     const SCRIPT: &str = r#"
         mkdir -p "$1.new/partial"
         apt-get -q -o Acquire::Check-Valid-Until=false update
-        apt-get -qy -o "Dir::Cache::archives=$1.new" install --download-only --no-install-recommends "$0"
+        apt-get -qy -o "Dir::Cache::archives=$1.new" install -d --no-install-recommends --reinstall "$0"
         mv "$1.new" "$1""#;
 
     let directory = format!("var/cache/lab/{package}");

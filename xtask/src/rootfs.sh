@@ -20,6 +20,8 @@ if [ -e "$new/etc/.resolv.conf.systemd-resolved.bak" ]; then
     mv "$new/etc/.resolv.conf.systemd-resolved.bak" "$new/etc/resolv.conf"
     rm "$new/etc/systemd/system/sysinit.target.wants/systemd-resolved.service"
 fi
+# The daemon runs its own Serf agent, on the same port.
+rm -f "$new"/etc/systemd/system/*.wants/serf.service "$new"/etc/rc?.d/S??serf
 printf %s "$list" >"$new/packages"
 rm -rf "$rootfs"
 mv "$new" "$rootfs"

@@ -28,7 +28,7 @@ pub(crate) enum Need {
     Caddy,
     /// The module with which glibc asks systemd-resolved.
     NssResolve,
-    /// The package with the Serf agent, for a machine to install.
+    /// The package with the Serf agent, for a machine to install again.
     SerfPackage,
     Dhcpcd,
     NetworkManager,

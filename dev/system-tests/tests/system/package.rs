@@ -395,7 +395,7 @@ fn gossip_runs_as_its_own_unprivileged_unit() {
         || fixture.ok("trunkline status --format json").contains("\"trunkline\":") && !report().contains("gossip");
     let settings = "store = \"etcd://127.0.0.1:2379\"\nadvertise = \"eth0\"";
     fixture.ok(&format!("echo '{settings}' > /etc/trunkline/trunkline.toml"));
-    fixture.ok("systemctl start etcd && systemctl restart trunkline");
+    fixture.ok("dpkg --purge serf && systemctl start etcd && systemctl restart trunkline");
 
     // The machine has no package mirror.
     until!(report().contains("serf is not installed"));
