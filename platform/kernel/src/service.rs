@@ -91,7 +91,7 @@ impl Account {
     }
 }
 
-/// What runs a server.
+/// The way in which a server is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Runner {
     /// Its systemd unit. The daemon's own unit does not allow it to change its user.
@@ -107,7 +107,7 @@ pub struct Service {
     directory: PathBuf,
     /// The account that the server runs as.
     pub account: Account,
-    /// What runs the server.
+    /// The way in which the server is started.
     pub runner: Runner,
 }
 

@@ -49,7 +49,7 @@ impl Agent {
     /// Returns a message with a hint, for `check`.
     pub(super) fn start(&self, addresses: Addresses, keyring: Option<&Keyring>) -> Result<(Access, Client), String> {
         if !is_installed() {
-            let effect = "this host hears no gossip events, such as that its store has been replaced";
+            let effect = "this host receives no gossip events, including warnings that its store was replaced";
             return Err(format!("serf is not installed, so {effect}; hint: {}", install_hint()));
         }
         check_port(addresses.listen)?;

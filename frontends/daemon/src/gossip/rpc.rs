@@ -77,7 +77,7 @@ impl Client {
         self.call("join", &[("Existing", Value::Array(addresses)), ("Replay", true.into())])
     }
 
-    /// Announces that the member `name` is gone for good.
+    /// Announces that the member `name` has left permanently.
     pub(super) fn force_leave(&mut self, name: &str) -> io::Result<()> {
         self.call("force-leave", &[("Node", name.into()), ("Prune", true.into())])
     }
