@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use model::view::Finding;
+use model::view::{Finding, StoreState};
 use model::{EndpointId, FindingCode, HostId, NetworkId, Problem, Subject};
 
 use crate::Error;
@@ -193,6 +193,17 @@ impl Diagnosis<'_> {
     pub fn tunnels_to(self, host: &HostId) -> Option<Tunnels> {
         peer_tunnels::tunnels_to(self.cx, host)
             .filter(|tunnels| !tunnels.vxlan.is_empty() || tunnels.wireguard.is_some())
+    }
+
+    /// Returns whether the store is reachable, and has a lease of `host`.
+    pub fn holds_lease(self, host: &HostId) -> bool {
+        let has_store = matches!(self.cx.records.store_state(), StoreState::Reachable { .. });
+        has_store && self.cx.registry.lock().hosts.get(host).is_some_and(|known| known.missing_since.is_none())
+    }
+
+    /// Returns the longest time for which a lease outlives its host. Consul keeps a session for twice its TTL.
+    pub fn lease_lifetime(self) -> Duration {
+        2 * self.cx.config.lease_ttl
     }
 
     /// Sends an echo request of at least `size` bytes before encryption through WireGuard. Returns `None` if `host` is

@@ -123,6 +123,32 @@ fn small_path_mtu_is_reported_through_wireguard() {
 }
 
 #[test]
+fn host_that_dies_behind_a_faulty_tunnel_is_not_blamed_on_wireguard() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let net = Encrypted::start(&underlay, &etcd);
+    let h0 = &net.daemons[0];
+    filter(&underlay.hosts[1], "ip", "ip protocol udp ip length > 1400 drop");
+    await_findings(h0, &["path_mtu_too_small"]);
+    underlay.connect(1, false);
+    await_findings(h0, &["host_unreachable"]);
+    let events = finding_events(h0);
+    assert!(events.iter().all(|event| event.ends_with("path_mtu_too_small")), "{events:?}");
+}
+
+#[test]
+fn firewall_that_also_hides_the_daemon_is_reported_once_the_lease_has_lasted() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let net = Encrypted::start(&underlay, &etcd);
+    filter(&underlay.hosts[1], "ip", "ip saddr 192.168.56.11 drop");
+    await_raised(&net.daemons[0], "wireguard_peer_unreachable");
+    await_findings(&net.daemons[0], &["wireguard_peer_unreachable"]);
+    filter(&underlay.hosts[1], "ip", "accept");
+    await_findings(&net.daemons[0], &[]);
+}
+
+#[test]
 fn blocked_wireguard_is_reported_before_the_session_expires() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);

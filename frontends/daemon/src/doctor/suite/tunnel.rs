@@ -1,10 +1,10 @@
 //! Tests that the traffic of the overlays that this host shares with another host can pass between them.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::{Demand, Outcome, Tunnels};
-use model::view::{Finding, HostView, StoreState};
+use model::view::{Finding, HostView};
 use model::{FindingCode, Problem, Subject};
 use probe::underlay::{COMMON_MTUS, Fragmentation, Request, Session};
 
@@ -14,8 +14,7 @@ use crate::doctor::round::{Round, Scope};
 
 /// Time to wait for a reply through WireGuard. It is short, so that it does not delay a shutdown.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of small echo requests, which allows for a repeated handshake. With it, a finding also takes longer than it
-/// takes to notice a host that is down.
+/// Number of small echo requests, which allows for a repeated handshake.
 const ECHO_ATTEMPTS: usize = 6;
 /// The size that requests an echo without padding.
 const SMALL_ECHO: u32 = 0;
@@ -139,23 +138,38 @@ impl Path<'_> {
 
     /// Blames the tunnel only with a sign that the host is up: a response from its daemon, or a lease that lasts.
     fn report_silence(&self, finding: Finding) -> Outcome {
-        let has_store = matches!(self.round.app.engine.store_state(), StoreState::Reachable { .. });
-        let known = || self.round.diagnosis().faults_of(TEST.name, self.host.id.as_str());
-        let is_proven = known().iter().any(|fault| fault.finding.code.is_fault());
-        if (has_store && is_proven) || peer::query(self.round, self.host, Request::Ping).is_ok() {
+        let diagnosis = self.round.diagnosis();
+        let known = diagnosis.faults_of(TEST.name, self.host.id.as_str());
+        let is_proven = known.iter().any(|fault| fault.finding.code == finding.code);
+        if (is_proven && diagnosis.holds_lease(&self.host.id))
+            || peer::query(self.round, self.host, Request::Ping).is_ok()
+        {
             return self.fail(finding);
         }
 
         if !self.round.is_background() {
             return Outcome::Confirmed(Finding { code: FindingCode::CheckInconclusive, ..finding }.into());
         }
-        // A finding needs several failures, by which time the lease of a host that is down has expired. A check
-        // may have recorded an inconclusive result during the query, which one failure must not turn into a fault.
-        if has_store && known().is_empty() {
-            self.fail(finding)
+        if self.silence_outlasts_lease() {
+            Outcome::Confirmed(finding.into())
         } else {
             Outcome::Unknown("its daemon is silent".into())
         }
+    }
+
+    /// Returns whether the tunnel stays silent for so long that the host must have renewed its lease meanwhile.
+    fn silence_outlasts_lease(&self) -> bool {
+        let diagnosis = self.round.diagnosis();
+        let started = Instant::now();
+        while diagnosis.holds_lease(&self.host.id) {
+            if started.elapsed() > diagnosis.lease_lifetime() {
+                return true;
+            }
+            if !diagnosis.sleep(ECHO_TIMEOUT) || !matches!(self.echo(SMALL_ECHO), Some(Err(_))) {
+                return false;
+            }
+        }
+        false
     }
 
     /// Sends an echo request that has `size` bytes on the underlay. Returns `None` if it cannot be sent.
