@@ -351,7 +351,7 @@ fn local_names_resolve_on_the_lan_the_host_and_in_containers() {
     assert!(explained.stdout.contains("Nothing listens on TCP port 80 in web"), "{explained}");
     until!(fixture.cli("exec web getent -s dns ahostsv4 web.local").success());
     until!(fixture.ok("endpoint ls --format json").contains("web.local"));
-    assert!(unwrapped(&fixture.ok("check -v")).contains(".local name (1)"));
+    assert!(unwrapped(&fixture.finished_check("-v")).contains(".local name (1)"));
 }
 
 /// All endpoints share the parent's MAC address, so the DHCP server distinguishes them by client ID.
