@@ -20,7 +20,7 @@ pub trait Gossip: Send + Sync + std::fmt::Debug {
     /// Broadcasts an event to all members.
     fn user_event(&self, name: &str, payload: &[u8]);
 
-    /// Returns the reason why the transport has failed to start, with a hint.
+    /// Returns the reason why the transport does not work, with a hint.
     fn failure(&self) -> Option<String> {
         None
     }

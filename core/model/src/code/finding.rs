@@ -323,8 +323,8 @@ finding_codes! {
             "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.",
             caused_by: [ISOLATION, &[Self::StoreMemberDown]];
         GossipUnavailable = "gossip_unavailable",
-            "Serf is missing or cannot run, so this host has no gossip events. Its networks still work.",
-            "Install Serf, free its port, or choose another port with the `bind` setting. The daemon keeps trying.",
+            "Serf is missing, cannot run or reaches no host, so there are no gossip events. Networks still work.",
+            "Install Serf, free and open its port (the `bind` setting), and use one keyring. The daemon keeps trying.",
             severity: Warning;
         HostRemoved = "host_removed",
             "This host was removed from the cluster, which may have given its containers' IP addresses to others.",

@@ -22,6 +22,8 @@ const ACTIVE_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The deadline for other joins. The agent allows 10 seconds for each host.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(40);
+/// The number of failed rounds of joins after which `check` warns. Another host's agent may still be starting.
+const MAX_FAILED_ROUNDS: usize = 3;
 
 /// Joins a few hosts. Until then, the agent's event clock is behind, and the other members would discard its events.
 pub(super) fn join_at_start(engine: &Engine, seeds: &[String], access: &Access) {
@@ -33,6 +35,7 @@ pub(super) fn join_at_start(engine: &Engine, seeds: &[String], access: &Access) 
 pub(super) fn track_hosts(engine: &Engine, seeds: &[String], membership: &Membership, stopped: &Receiver<()>) {
     let mut wait = ACTIVE_INTERVAL;
     let mut backoff = JoinBackoff::default();
+    let mut failed_rounds = 0;
 
     while !wait_for_stop(stopped, wait) {
         let Some(access) = membership.access() else { continue };
@@ -44,8 +47,35 @@ pub(super) fn track_hosts(engine: &Engine, seeds: &[String], membership: &Member
         let missing = missing(engine, seeds, &present);
         wait = if missing.is_empty() { IDLE_INTERVAL } else { ACTIVE_INTERVAL };
 
-        join(&access, &backoff.choose(Instant::now(), missing, is_alone(&present)), JOIN_TIMEOUT);
+        let isolation = if is_alone(&present) { describe_isolation(engine) } else { None };
+        if isolation.is_none() {
+            failed_rounds = 0;
+        }
+        membership.set_isolation(isolation.filter(|_| failed_rounds >= MAX_FAILED_ROUNDS));
+
+        let chosen = backoff.choose(Instant::now(), missing, is_alone(&present));
+        join(&access, &chosen, JOIN_TIMEOUT);
+        if !chosen.is_empty() {
+            failed_rounds += 1;
+        }
     }
+}
+
+/// Describes the problem of an agent that is alone. Returns `None` if there is no host that it should have joined.
+fn describe_isolation(engine: &Engine) -> Option<String> {
+    for host in engine.cached_hosts() {
+        if !host.this
+            && host.status == HostState::Alive
+            && let Some(address) = host.gossip
+        {
+            return Some(format!(
+                "serf cannot join {} ({address}) or any other host, so this host receives no gossip events; hint: \
+                 make sure that the hosts run serf, have the same keyring, and accept TCP and UDP on that port",
+                host.name
+            ));
+        }
+    }
+    None
 }
 
 /// Returns whether the `present` members are no more than this host's own agent.

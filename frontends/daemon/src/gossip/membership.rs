@@ -16,6 +16,8 @@ struct State {
     members: Vec<MemberView>,
     /// The reason why the agent is not running, with a hint.
     failure: Option<String>,
+    /// Why the running agent is useless, with a hint, if it keeps failing to join any other.
+    isolation: Option<String>,
 }
 
 impl std::fmt::Debug for Membership {
@@ -35,6 +37,10 @@ impl Membership {
         self.0.lock().members = members;
     }
 
+    pub(super) fn set_isolation(&self, isolation: Option<String>) {
+        self.0.lock().isolation = isolation;
+    }
+
     /// Records that the agent is not running, and logs a new `failure`.
     pub(super) fn set_stopped(&self, failure: Option<String>) {
         let previous = std::mem::replace(&mut *self.0.lock(), State { failure: failure.clone(), ..State::default() });
@@ -50,7 +56,8 @@ impl Membership {
     }
 
     pub(super) fn failure(&self) -> Option<String> {
-        self.0.lock().failure.clone()
+        let state = self.0.lock();
+        state.failure.clone().or(state.isolation.clone())
     }
 
     /// Returns all known members, in any state. Anyone can join under any name, so the list proves nothing.

@@ -10,6 +10,7 @@ use testkit::{StoreServer, TestDaemon, until};
 
 use crate::fixtures::agent::Agent;
 use crate::fixtures::cluster::{Cluster, Underlay, gossips_with};
+use crate::fixtures::host::unwrapped;
 
 fn agent_pid(daemon: &TestDaemon<'_>) -> i32 {
     fs::read_to_string(daemon.run_dir().join("gossip/serf.pid")).unwrap().trim().parse().unwrap()
@@ -173,4 +174,25 @@ fn with_a_keyring_it_admits_only_agents_that_have_the_key() {
     cluster.ok(1, "rm -f c");
     observer.wait_for_event("leave 10.9.0.9 255.255.255.0 02:42:0a:09:00:09");
     observer.wait_for_event("member-join ");
+}
+
+#[test]
+fn check_warns_while_it_reaches_no_other_host() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let chain = "chain in { type filter hook input priority 0; th dport 7946 reject; }";
+    for host in &underlay.hosts {
+        host.run("nft", [format!("table ip cut {{ {chain}; }}")]).unwrap();
+    }
+    let cluster = Cluster::start(&underlay, &etcd);
+    let has_warning = |host| cluster.cli(host, "check").stdout.contains("gossip_unavailable");
+    until!(has_warning(0) && has_warning(1));
+    let report = unwrapped(&cluster.ok(0, "check"));
+    assert!(report.contains("serf cannot join h1 (192.168.56.12:7946)"), "{report}");
+
+    for host in &underlay.hosts {
+        host.run("nft", ["delete table ip cut"]).unwrap();
+    }
+    until!(is_joined(&cluster));
+    until!(!has_warning(0) && !has_warning(1));
 }
