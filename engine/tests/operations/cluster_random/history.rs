@@ -65,6 +65,22 @@ impl History {
         found
     }
 
+    /// Lists the runs in the order in which they began, one per line.
+    pub(super) fn timeline(&self) -> String {
+        let mut runs: Vec<&Run> = self.0.iter().collect();
+        runs.sort_by_key(|run| run.starting);
+
+        let mut text = String::new();
+        for Run { host, container, had_outage, refusal, starting, started, stopping, .. } in runs {
+            let TestContainer { name, client, addresses, .. } = container;
+            let end = if *stopping == NEVER { "the end".to_owned() } else { stopping.to_string() };
+            let outage = if *had_outage { " in an outage" } else { "" };
+            let result = refusal.as_ref().map_or(format!("{addresses:?} until {end}"), |(code, _)| format!("{code:?}"));
+            text.push_str(&format!("{starting}-{started} {host} {name} ({client:?}){outage}: {result}\n"));
+        }
+        text
+    }
+
     fn judge(&self, run: &Run) -> Result<(), String> {
         if let Some(previous) = self.previous(run)
             && self.is_entitled(previous, run.started)
@@ -87,7 +103,8 @@ impl History {
 
             // Without the store, a host has only its own addresses to give.
             let had_no_choice = run.had_outage && run.host == other.host;
-            let is_returning = self.previous(run).is_some_and(|previous| previous.shares_address(other));
+            let is_returning = self.previous(run).is_some_and(|previous| previous.shares_address(other))
+                || self.ends_loan(run, other);
             let is_requested = run.container.static_address.is_some();
             if !had_no_choice && !is_returning && !is_requested && self.is_entitled(other, run.starting) {
                 return Err(format!("took an address of the stopped {}", other.container.name));
@@ -118,6 +135,19 @@ impl History {
         }
         let mut earlier = self.others(run).filter(|other| other.host == run.host && other.started < run.started);
         run.had_outage && earlier.any(|other| other.shares_address(run))
+    }
+
+    /// Returns whether `run` takes back an address that the container of `other` has borrowed from it. Two containers
+    /// that have borrowed each other's addresses keep them beyond the outage, until both are stopped.
+    fn ends_loan(&self, run: &Run, other: &Run) -> bool {
+        let mut loan = other;
+        while let Some(previous) = self.previous(loan)
+            && previous.container.addresses == other.container.addresses
+        {
+            loan = previous;
+        }
+        let mut earlier = std::iter::successors(self.previous(run), |run| self.previous(run));
+        self.is_loan(loan) && earlier.any(|own| own.started < loan.started && own.shares_address(loan))
     }
 
     /// Returns whether `run` has only addresses that its container had in `previous`, or had to do without then.

@@ -169,7 +169,7 @@ fn run(seed: u64) {
     });
 
     let violations = history.violations();
-    assert!(violations.is_empty(), "seed {seed}:\n{}", violations.join("\n"));
+    assert!(violations.is_empty(), "seed {seed}:\n{}\n\n{}", violations.join("\n"), history.timeline());
     assert_converges(&cluster, &running);
     for (host, container) in &mut running {
         container.stop(host);
