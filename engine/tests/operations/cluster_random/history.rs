@@ -103,8 +103,8 @@ impl History {
 
             // Without the store, a host has only its own addresses to give.
             let had_no_choice = run.had_outage && run.host == other.host;
-            let is_returning = self.previous(run).is_some_and(|previous| previous.shares_address(other))
-                || self.ends_loan(run, other);
+            let is_returning =
+                self.previous(run).is_some_and(|previous| previous.shares_address(other)) || self.ends_loan(run, other);
             let is_requested = run.container.static_address.is_some();
             if !had_no_choice && !is_returning && !is_requested && self.is_entitled(other, run.starting) {
                 return Err(format!("took an address of the stopped {}", other.container.name));

@@ -3,12 +3,12 @@
 use std::net::Ipv4Addr;
 
 use packet::{Frame, Payload, Transport};
-use testkit::{Capture, ConsulOptions, ConsulServer, Sandbox, StoreServer, until, until_eq};
+use testkit::{Capture, ConsulOptions, ConsulServer, Sandbox, StoreServer, TestDaemon, until, until_eq};
 
 use super::OVERLAY;
 use crate::fixtures::agent::Agent;
 use crate::fixtures::cluster::Underlay;
-use crate::fixtures::docker::DockerHost;
+use crate::fixtures::docker::{DockerHost, PLUGINS};
 use crate::overlay_document::ENDPOINTS;
 
 /// What the article's script prints for each container, after its name.
@@ -23,7 +23,11 @@ fn walkthrough_works_with_docker_consul_and_serf() {
     let nodes = [0, 1].map(|index| {
         let host = &underlay.hosts[index];
         let records = ["--store", &store, "--store-prefix", "docker/network/v1.0"];
-        DockerHost::start_with(host, &[records, ["--advertise", "eth0", "--host-name", host.name()]].concat())
+        let names = ["--advertise", "eth0", "--host-name", host.name()];
+        let daemon = TestDaemon::start_with(host, &[&PLUGINS[..], &records, &names].concat()).unwrap();
+        // A newer Docker replaces the host's /usr with one that may lack Serf.
+        until!(daemon.log().contains("gossip started"));
+        DockerHost::beside(daemon)
     });
     let [docker0, docker1] = &nodes;
 
