@@ -58,8 +58,12 @@ fn two_homes_answer_queries_and_report_that_they_have_no_tunnel() {
     until!(cluster.cli(2, "stats --no-stream --host h1").stdout.contains("c1 "));
     cluster.ok(2, "capture c1 --duration 1s -w /dev/null");
     cluster.ok(0, "check");
-    let report = failed_check(&cluster, 1, "");
-    assert!(report.contains("nat_blocks_tunnel"), "{report}");
+    // The tunnel's test takes most of a check's time. Until it ends, only the containers' test reports the two NATs.
+    let report = testkit::wait_for("the tunnel's test has a result", || {
+        let report = failed_check(&cluster, 1, "");
+        assert!(report.contains("both behind NAT"), "{report}");
+        report.contains("nat_blocks_tunnel").then_some(report)
+    });
     assert!(report.contains("192.168.56.101:4799"), "{report}");
     let explanation = cluster.cli(0, "explain c1 c2");
     assert!(explanation.stdout.contains("both behind NAT"), "{explanation}");
