@@ -51,7 +51,8 @@ pub(super) fn track_hosts(engine: &Engine, seeds: &[String], membership: &Member
         if isolation.is_none() {
             failed_rounds = 0;
         }
-        membership.set_isolation(isolation.filter(|_| failed_rounds >= MAX_FAILED_ROUNDS));
+        let has_lasted = failed_rounds >= MAX_FAILED_ROUNDS;
+        membership.set_isolation(if has_lasted { isolation } else { None });
 
         let chosen = backoff.choose(Instant::now(), missing, is_alone(&present));
         join(&access, &chosen, JOIN_TIMEOUT);

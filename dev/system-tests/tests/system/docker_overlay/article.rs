@@ -27,7 +27,7 @@ fn walkthrough_works_with_docker_consul_and_serf() {
         let daemon = TestDaemon::start_with(host, &[&PLUGINS[..], &records, &names].concat()).unwrap();
         // A newer Docker replaces the host's /usr with one that may lack Serf.
         until!(daemon.log().contains("gossip started"));
-        DockerHost::beside(daemon)
+        DockerHost::with_daemon(daemon)
     });
     let [docker0, docker1] = &nodes;
 
