@@ -58,7 +58,6 @@ jobs:
         if: inputs.cache != ''
         with:
           shared-key: ${{ inputs.cache }}
-          cache-directories: ~/.cache/trunkline/tools
       - name: Run the commands
         run: ${{ inputs.run }}
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2

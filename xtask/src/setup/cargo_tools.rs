@@ -1,30 +1,48 @@
-//! Tools written in Rust that Debian does not package. They are built into the cache if they are not on PATH.
+//! Tools written in Rust that Debian does not package. They are installed into the cache if they are not on PATH.
+//!
+//! Compiling them takes minutes, so that is done only on machines that cannot run the pinned conda-forge builds.
 
 use std::path::{Path, PathBuf};
 
+use super::conda::{self, Bundle};
 use crate::error::Error;
 use crate::{apt, cargo, process, progress};
 
 /// A crate whose binary has the same name.
 pub(crate) struct Tool {
     name: &'static str,
-    /// The version to install, and the oldest version that is accepted on PATH.
+    /// The version to compile, and the oldest version that is accepted on PATH.
     version: &'static str,
     features: &'static str,
+    /// A build of that version or a later one.
+    prebuilt: Bundle,
 }
 
-pub(crate) const NEXTEST: Tool = Tool { name: "cargo-nextest", version: "0.9.114", features: "default-no-update" };
-pub(crate) const DENY: Tool = Tool { name: "cargo-deny", version: "0.20.2", features: "" };
-pub(crate) const MDBOOK: Tool = Tool { name: "mdbook", version: "0.5.4", features: "search" };
+pub(crate) const NEXTEST: Tool =
+    Tool { name: "cargo-nextest", version: "0.9.114", features: "default-no-update", prebuilt: conda::NEXTEST };
+pub(crate) const DENY: Tool = Tool { name: "cargo-deny", version: "0.19.0", features: "", prebuilt: conda::DENY };
+pub(crate) const MDBOOK: Tool = Tool { name: "mdbook", version: "0.5.2", features: "search", prebuilt: conda::MDBOOK };
 
 impl Tool {
-    /// Returns the path of the tool, building it first if necessary.
+    /// Returns the path of the tool, installing it first if necessary.
     pub(crate) fn install(&self) -> Result<PathBuf, Error> {
+        if let Some(path) = process::find(self.name)
+            && self.is_recent_enough(&path)
+        {
+            return Ok(path);
+        }
+        if conda::is_supported() {
+            return Ok(self.prebuilt.install()?.join(self.name));
+        }
+        self.compile()
+    }
+
+    /// Compiles the tool unless it is cached, and returns its path.
+    fn compile(&self) -> Result<PathBuf, Error> {
         let root = apt::cache()?.join("tools");
         let cached = root.join("bin").join(self.name);
-        let mut candidates = process::find(self.name).into_iter().chain([cached.clone()]);
-        if let Some(path) = candidates.find(|path| self.is_recent_enough(path)) {
-            return Ok(path);
+        if self.is_recent_enough(&cached) {
+            return Ok(cached);
         }
         // An optimized build takes minutes longer than it would ever save.
         let mut command = cargo::command();

@@ -1,6 +1,6 @@
 //! Programs that Debian does not package. They are unpacked into the cache from conda-forge.
 //!
-//! The programs need only glibc, so no conda client or environment is required.
+//! The programs need only glibc and libgcc, so no conda client or environment is required.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -35,6 +35,33 @@ pub(crate) const ACTIONLINT: Bundle = Bundle {
         name: "actionlint-1.7.12-h8bc977c_0",
         sha256: "1fff5ee0d83045ef90104ca83f52b4c44feb4ab2036fc7903fe9733f50721209",
         programs: &["actionlint"],
+    }],
+};
+
+pub(super) const NEXTEST: Bundle = Bundle {
+    directory: "cargo-nextest",
+    packages: &[Package {
+        name: "cargo-nextest-0.9.132-hb17b654_0",
+        sha256: "a77214b86490ccf69d3f3fe90cdd25fb537d9b55a717b9ba86cc1b7ade0e45a1",
+        programs: &["cargo-nextest"],
+    }],
+};
+
+pub(super) const DENY: Bundle = Bundle {
+    directory: "cargo-deny",
+    packages: &[Package {
+        name: "cargo-deny-0.19.0-hb17b654_0",
+        sha256: "2fde7b941f0dbffabd1bbf73bd28bc7f68b122b3aa096fb8da26feca76000ce8",
+        programs: &["cargo-deny"],
+    }],
+};
+
+pub(super) const MDBOOK: Bundle = Bundle {
+    directory: "mdbook",
+    packages: &[Package {
+        name: "mdbook-0.5.2-hb17b654_0",
+        sha256: "2657d098213214b835a905e8fadb4e07420e74743462e3fa8951c5b7cc6e1947",
+        programs: &["mdbook"],
     }],
 };
 

@@ -27,6 +27,7 @@ use tier::{DEFAULT_SYSTEM_TESTS, Tier};
 use crate::error::Error;
 use crate::probe;
 use crate::progress::{self, phase};
+use crate::setup::cargo_tools::NEXTEST;
 use crate::setup::{self, packages};
 
 /// The arguments of `cargo xtask test`.
@@ -133,9 +134,11 @@ fn build(targets: &[String], selection: String, needs: &BTreeSet<Need>) -> Resul
     setup::require_root_on_debian("installs packages and creates network namespaces and virtual machines")?;
     setup::require_namespaces()?;
     packages::install(&[packages::BUILD, &[("ip", "iproute2")]])?;
+    // This may call apt, so it must not run concurrently with the other installations.
+    let nextest = NEXTEST.install()?;
     let install = || needs.iter().try_for_each(|need| need.install());
     let (installed, runner) =
-        progress::join(install, || phase("Building the tests", || Runner::new(targets, selection)));
+        progress::join(install, || phase("Building the tests", || Runner::new(nextest, targets, selection)));
     installed.and(runner)
 }
 

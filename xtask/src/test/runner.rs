@@ -14,7 +14,6 @@ use super::partition::Partition;
 use super::power_loss;
 use super::suite::{Kind, Suite};
 use crate::error::Error;
-use crate::setup::cargo_tools::NEXTEST;
 use crate::setup::services;
 use crate::vm::{Job, boot_and_run};
 use crate::{cargo, process, progress, sudo};
@@ -76,13 +75,12 @@ impl Runner {
     /// Builds the tests of the cargo `targets`, or of all targets if it is empty.
     ///
     /// Saves the build's metadata so that nextest never calls cargo, which would be slow in a virtual machine.
-    pub(super) fn new(targets: &[String], selection: String) -> Result<Self, Error> {
+    pub(super) fn new(nextest: PathBuf, targets: &[String], selection: String) -> Result<Self, Error> {
         if targets.is_empty() {
             // One invocation links the binaries while it compiles the tests.
             process::run(cargo::command().args(["build", "--bins", "--tests"]).args(cargo::WORKSPACE))?;
         }
         let build = Build::new()?;
-        let nextest = NEXTEST.install()?;
         let mut list = process::command(&nextest);
         list.args(["nextest", "list", "--list-type=binaries-only", "--message-format=json"]);
         list.args(cargo::WORKSPACE).args(targets);
