@@ -46,6 +46,15 @@ impl Changes {
         self.runtime_networks.push((runtime, name.to_owned()));
     }
 
+    /// Removes the network that this run created in `runtime`, if any.
+    pub(super) fn undo_runtime(&mut self, runtime: &Runtime) -> Result<(), Error> {
+        let Some(index) = self.runtime_networks.iter().position(|(other, _)| other.kind() == runtime.kind()) else {
+            return Ok(());
+        };
+        let (_, name) = self.runtime_networks.remove(index);
+        runtime.remove_network(&name)
+    }
+
     /// Keeps the changes, and lets later signals end the process again.
     pub(super) fn keep(self) {
         while self.signals.next().is_some() {}

@@ -162,7 +162,8 @@ fn lock(session: &Session) -> Result<File, Error> {
 fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Report, Error> {
     let mut daemon = session.daemon()?;
     let mut report = Report::new(args);
-    let runtimes = with_progress("Looking for container runtimes", || runtime::find(&args.name, &mut report.warnings))?;
+    let (runtimes, unusable) = with_progress("Looking for container runtimes", || runtime::find(&args.name))?;
+    report.warnings.clone_from(&unusable);
 
     let network = match existing_network(args, &mut daemon, &runtimes)? {
         Some(network) => network,
@@ -202,14 +203,16 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
 
     let network = daemon.send(&call::network(network.id.as_str()))?;
     report.describe(&network);
-    for installed in &runtimes {
-        changes.check_signals()?;
-        add_to_runtime(args, installed, &network, changes, &mut report)?;
-    }
-    if let Some(trial) = trial.filter(|_| !args.is_for_expose) {
-        changes.check_signals()?;
-        trial.finish(args, session, &runtimes, &mut report)?;
-    }
+    let mut url_test = trial.as_ref().filter(|_| !args.is_for_expose);
+    let runtimes = keep_usable(runtimes, unusable, changes, &mut report, |installed, changes, report| {
+        add_to_runtime(args, installed, &network, changes, report)?;
+        if let Some(trial) = url_test {
+            trial.open_url(args, session, installed, report)?;
+            url_test = None;
+        }
+        Ok(())
+    })?;
+    drop(trial);
     changes.check_signals()?;
 
     // This comes last, because it cannot be undone.
@@ -266,6 +269,40 @@ fn create_network(
             found => return Ok(found?),
         }
     }
+}
+
+/// Runs `step` for each runtime, and returns those for which it works. The others get a warning and stay unchanged.
+///
+/// Fails if none is left, or for any reason other than the runtime itself. `unusable` describes earlier failures.
+fn keep_usable(
+    mut runtimes: Vec<Installed>,
+    mut unusable: Vec<String>,
+    changes: &mut Changes,
+    report: &mut Report,
+    mut step: impl FnMut(&Installed, &mut Changes, &mut Report) -> Result<(), Error>,
+) -> Result<Vec<Installed>, Error> {
+    // Only one URL is tested, preferably with a runtime to which the network is new.
+    runtimes.sort_by_key(|installed| installed.network.is_some());
+
+    let mut usable = Vec::new();
+    for installed in runtimes {
+        changes.check_signals()?;
+        match step(&installed, changes, report) {
+            Ok(()) => usable.push(installed),
+            Err(Error::Setup { code: ErrorCode::RuntimeUnavailable, message }) => {
+                report.warnings.push(message.clone());
+                unusable.push(message);
+                if let Err(error) = changes.undo_runtime(&installed.runtime) {
+                    output::warn(&error.to_string());
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
+    runtime::require_one(&usable, &unusable)?;
+    usable.sort_by_key(|installed| installed.runtime.kind().product_name());
+    Ok(usable)
 }
 
 fn add_to_runtime(

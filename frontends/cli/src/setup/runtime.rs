@@ -46,25 +46,36 @@ pub(super) struct Installed {
     pub(super) stranded: Vec<Stranded>,
 }
 
-/// Returns the usable runtimes, and adds a warning for each other one. Fails if there are only unusable ones.
-pub(super) fn find(name: &str, warnings: &mut Vec<String>) -> Result<Vec<Installed>, Error> {
+/// Returns the usable runtimes, and a message for each other one. Fails if there are only unusable ones.
+pub(super) fn find(name: &str) -> Result<(Vec<Installed>, Vec<String>), Error> {
     let mut found = Vec::new();
     let mut unusable = Vec::new();
     for presence in [Docker::find()?, podman::find()] {
         match presence {
             Presence::Absent => {}
             Presence::Unusable(message) => unusable.push(message),
-            Presence::Usable(runtime) => found.push(Installed::inspect(runtime, name)?),
+            Presence::Usable(runtime) => match Installed::inspect(runtime, name) {
+                Ok(installed) => found.push(installed),
+                Err(error) => unusable.push(error.to_string()),
+            },
         }
     }
 
-    if found.is_empty()
-        && let Some(message) = unusable.first()
-    {
-        return Err(super::failure(ErrorCode::RuntimeUnavailable, message));
+    require_one(&found, &unusable)?;
+    Ok((found, unusable))
+}
+
+/// Fails if the host has runtimes, but only unusable ones. `unusable` has the message for each of those.
+pub(super) fn require_one(usable: &[Installed], unusable: &[String]) -> Result<(), Error> {
+    let Some((last, others)) = unusable.split_last() else { return Ok(()) };
+    if !usable.is_empty() {
+        return Ok(());
     }
-    warnings.extend(unusable);
-    Ok(found)
+
+    for message in others {
+        crate::output::warn(message);
+    }
+    Err(super::failure(ErrorCode::RuntimeUnavailable, last))
 }
 
 /// Returns whether `program` is in a directory of `PATH`.

@@ -111,16 +111,15 @@ impl Trial {
         Ok(Self { _container: container, name, visitor })
     }
 
-    /// Tests the URL of a container of the first runtime that has just got the network, or else of the first one.
-    pub(super) fn finish(
-        self,
+    /// Tests the URL of a container of the `installed` runtime.
+    pub(super) fn open_url(
+        &self,
         args: &Args,
         session: &Session,
-        runtimes: &[Installed],
+        installed: &Installed,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let installed = runtimes.iter().find(|installed| installed.network.is_none()).or(runtimes.first());
-        let Some(Installed { runtime, .. }) = installed else { return Ok(()) };
+        let runtime = &installed.runtime;
         let Some((visitor, test)) = self.visitor.as_ref().zip(report.test.as_mut()) else { return Ok(()) };
 
         // Another digit gives the container its own DHCP identity, and a name that still counts as generated.
@@ -140,7 +139,7 @@ impl Trial {
             Ok(url) => test.service = Some(OpenedService { runtime: runtime.kind(), url }),
             Err(error @ Error::Setup { code: ErrorCode::Unsupported, .. }) => report.warnings.push(error.to_string()),
             // Stopped containers need the network in any case.
-            Err(error) if runtimes.iter().any(|installed| !installed.stranded.is_empty()) => {
+            Err(error) if !installed.stranded.is_empty() => {
                 test.check_passed = false;
                 report.warnings.push(error.to_string());
             }
