@@ -46,5 +46,5 @@ jobs:
         rm docker-ce_*.deb /etc/apt/sources.list.d/docker.list
 
         export TRUNKLINE_LAB_DOCKERD=/opt/docker/usr/bin/dockerd TRUNKLINE_HOME_SEEDS=1-4
-        cargo xtask test lifecycle::home:: docker:: docker_calls:: setup:: mdns::
+        cargo xtask test lifecycle::home:: docker:: docker_calls:: expose:: setup:: mdns::
       cache: test

@@ -43,7 +43,7 @@ jobs:
         run: |
           apt-get update --error-on=any
           apt-get install -y --no-install-recommends ca-certificates gh git
-      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - name: Compare the latest release's plugin with Debian
         run: |
           releases=$(gh release list --exclude-drafts --exclude-pre-releases --limit 1)

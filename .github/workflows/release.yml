@@ -28,6 +28,8 @@ jobs:
   # A separate job, so that no dependency's build script sees the signing key or a token that can write.
   publish:
     needs: [audit, build]
+    # The signing key is a secret of the environment `release`, which only the tags v* can use.
+    environment: ${{ github.event_name == 'push' && 'release' || 'rehearsal' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container: debian:trixie
@@ -48,16 +50,16 @@ jobs:
           apt-get update --error-on=any
           apt-get install -y --no-install-recommends ca-certificates docker-cli gh git gpg gpg-agent
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: release
           path: artifacts
       - name: Sign the apt repository
         env:
-          TRUNKLINE_SIGNING_KEY: ${{ github.event_name == 'push' && secrets.TRUNKLINE_SIGNING_KEY || '' }}
+          TRUNKLINE_SIGNING_KEY: ${{ secrets.TRUNKLINE_SIGNING_KEY }}
         run: |
           if ! "$IS_REHEARSAL" && [ -z "$TRUNKLINE_SIGNING_KEY" ]; then
             echo "::error::The secret TRUNKLINE_SIGNING_KEY is not set. See packaging/RELEASING.md."
@@ -71,10 +73,10 @@ jobs:
           script=$GITHUB_SERVER_URL/$GH_REPO/releases/latest/download/install.sh
           echo "To install the latest release, run \`curl -fsSL $script | sudo sh\`." >notes.md
           awk '/^## / { section++; next } section == 1' CHANGELOG.md >>notes.md
-      - uses: actions/upload-pages-artifact@56afc609e74202658d3ffba0e8f6dda462b719fa # v3.0.1
+      - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: guide
-      - uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
+      - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
         if: github.event_name == 'push'
         with:
           subject-path: artifacts/*
@@ -111,4 +113,4 @@ jobs:
       url: ${{ steps.deploy.outputs.page_url }}
     steps:
       - id: deploy
-        uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
+        uses: actions/deploy-pages@cd2ce8fcbc39b97be8ca5fce6e763baed58fa128 # v5.0.0

@@ -39,7 +39,7 @@ jobs:
       CARGO_INCREMENTAL: 0
       TRUNKLINE_HOMEPAGE: ${{ github.server_url }}/${{ github.repository }}
     steps:
-      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           fetch-depth: 0 # The upgrade test builds an older commit.
           persist-credentials: false
@@ -47,20 +47,18 @@ jobs:
         run: |
           # The clone belongs to the runner's user.
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          # The tests start their own Docker, and must not find the runner's.
-          if mountpoint -q /run/docker.sock; then umount /run/docker.sock; rm /run/docker.sock; fi
           # Ubuntu's kernel denies the user namespaces that rootless Podman needs.
           restriction=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
           if [ -e "$restriction" ]; then echo 0 >"$restriction"; fi
           apt-get update
           rustup component add clippy rustfmt
-      - uses: Swatinem/rust-cache@98c8021b550208e191a6a3145459bfc9fb29c4c0 # v2.8.0
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         if: inputs.cache != ''
         with:
           shared-key: ${{ inputs.cache }}
       - name: Run the commands
         run: ${{ inputs.run }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: inputs.upload != ''
         with:
           name: release
