@@ -59,7 +59,7 @@ list_missing_programs() {
     while read -r program package purpose; do
         has "$program" || echo "note: $purpose $program, from the package $package${installer:+ ($installer $package)}"
     done <<END
-nft nftables overlays, policies and DNS for Docker need
+nft nftables \`trunkline expose\`, published ports, overlays, policies and DNS for Docker need
 etcd $etcd a cluster needs
 tcpdump tcpdump \`trunkline capture\` needs
 END

@@ -21,6 +21,7 @@ use std::path::Path;
 
 pub(crate) use lan::Lan;
 use lan::Node;
+pub(crate) use runner::trunk_scripts;
 use runner::{run_page, run_section};
 use testkit::until;
 

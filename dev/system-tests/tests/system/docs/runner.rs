@@ -18,6 +18,21 @@ const EXAMPLE_LEASE: &str = "192.168.1.190";
 /// Matches an address from the router's pool in a command's output.
 const ANY_LEASE: &str = "192.168.1.1...";
 
+const README: &str = "README.md";
+/// The README's host on a trunk. It needs a kernel with VLANs and ipvlan, so a test in `vm::docker` runs its commands.
+const TRUNK_HOST: &str = "trunk";
+
+/// Returns the README's scripts for [`TRUNK_HOST`].
+pub(crate) fn trunk_scripts() -> Vec<String> {
+    let blocks = markdown::parse(&read(README)).unwrap();
+    let mut scripts = Vec::new();
+    for action in blocks.into_iter().filter(|block| block.hosts == [TRUNK_HOST]).flat_map(|block| block.actions) {
+        let Action::Run { script, .. } = action else { panic!("the host {TRUNK_HOST} cannot get files") };
+        scripts.push(script);
+    }
+    scripts
+}
+
 /// Runs a page on `nodes`, and panics at the first command that fails or prints unexpected output.
 pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
     run_lines(page, 0..usize::MAX, nodes);
@@ -35,6 +50,9 @@ pub(super) fn run_section(page: &str, title: &str, nodes: &[&Node<'_>]) {
 fn run_lines(page: &str, lines: Range<usize>, nodes: &[&Node<'_>]) {
     let mut blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
     blocks.retain(|block| lines.contains(&block.line));
+    if page == README {
+        blocks.retain(|block| block.hosts != [TRUNK_HOST]);
+    }
     assert!(blocks.iter().any(|block| !block.actions.is_empty()), "{page} has no commands");
     let mut printed = String::new();
     let mut lease = EXAMPLE_LEASE.to_owned();

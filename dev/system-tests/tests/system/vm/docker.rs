@@ -174,3 +174,29 @@ fn ipvlan_l3_routes_between_dual_stack_subnets() {
 fn exposed_container_works_with_ipvlan() {
     crate::expose::only_published_ports_open_and_only_replies_leave("ipvlan");
 }
+
+#[test]
+fn readme_networks_share_a_trunk() {
+    let switch = Switch::new().unwrap();
+    let host = Host::new("trunk").unwrap();
+    host.plug(&switch, "eth0", &Port::trunk([20, 30])).unwrap();
+    let router = Host::new("router").unwrap();
+    for vlan in [20, 30] {
+        router.plug(&switch, &format!("eth{vlan}"), &Port::Access(vlan)).unwrap();
+        router.add_address(&format!("eth{vlan}"), &format!("192.168.{vlan}.1/24")).unwrap();
+    }
+
+    let node = DockerHost::start(&host);
+    // The README's first example has put macvlan interfaces on the trunk itself.
+    host.run("ip", "link add lan0 link eth0 up type macvlan mode bridge".split(' ')).unwrap();
+    let sudo = format!(r#"sudo() {{ DOCKER_HOST=unix://{} "$@"; }}"#, node.dockerd.socket().display());
+    for script in crate::docs::trunk_scripts() {
+        host.run("sh", ["-ec", &format!("{sudo}\n{script}")]).unwrap();
+    }
+
+    // The router reaches an L3 network through the host.
+    node.start_container("--net routed", "web");
+    host.add_address("eth0.30", "192.168.30.10/24").unwrap();
+    router.add_route("10.30.0.0/24", "192.168.30.10").unwrap();
+    node.ping("web", "192.168.30.1");
+}
