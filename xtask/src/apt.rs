@@ -21,7 +21,7 @@ const DOWNLOAD: &[&str] = &["install", "-y", "--no-install-recommends", "--downl
 /// Where a Debian release moves some time after its support ends. Consul and Linux 5.10 come from such a release.
 const ARCHIVE: &str = "http://archive.debian.org/debian/";
 
-/// Installs packages without their recommendations.
+/// Installs packages without their recommendations. Fails if that would remove another package.
 pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
     if packages.is_empty() {
         return Ok(());
@@ -31,7 +31,7 @@ pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
 
 /// Installs a package file, replacing any installed version but keeping edited configuration files.
 pub(crate) fn install_file(package: &Path) -> Result<(), Error> {
-    let flags = ["--reinstall", "--allow-downgrades", "--no-remove", "-o", "Dpkg::Options::=--force-confold"];
+    let flags = ["--reinstall", "--allow-downgrades", "-o", "Dpkg::Options::=--force-confold"];
     progress::phase("Installing the package", || install_with(&flags, &[&package.to_string_lossy()]))
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn version_key(version: &str) -> Vec<u64> {
 fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
     progress::print(&format!("+ apt-get install {}", [flags, packages].concat().join(" ")));
     setup::require_root_on_debian("installs packages")?;
-    let arguments = [&["install", "-y", "--no-install-recommends"], flags, packages].concat();
+    let arguments = [&["install", "-y", "--no-install-recommends", "--no-remove"], flags, packages].concat();
     for attempt in 1.. {
         match get_as_root(&arguments) {
             Err(_) if attempt < MAX_ATTEMPTS => {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 
 use crate::error::Error;
-use crate::{cargo, dist, rootfs, setup, vm};
+use crate::{cargo, dist, lab, rootfs, setup, vm};
 
 /// The arguments of `cargo xtask bench`.
 #[derive(clap::Args)]
@@ -33,7 +33,7 @@ enum Benchmark {
 
 /// Runs the benchmark and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    setup::require_root_on_debian("installs packages and creates network namespaces")?;
+    lab::require()?;
     setup::for_benchmarks()?;
     let binaries = args.prebuilt.or_build(|| match args.benchmark {
         // The daemon only sets up the network that this benchmark measures.
@@ -75,7 +75,7 @@ fn count_instructions(command: Vec<String>, variables: &[(&str, PathBuf)]) -> Re
 
     let [.., kernel] = vm::KERNELS;
     let directory = env::current_dir().map_err(Error::file("find", "."))?;
-    let job = vm::Job::new(kernel, &directory, setup::services::wrap(command)?);
+    let job = vm::Job::new(kernel, &directory, lab::wrap(command)?);
     vm::run_here(&vm::Job { rw, env, accel: vm::Accel::Icount, ..job })
 }
 

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use crate::error::Error;
-use crate::setup::{self, packages, services};
-use crate::{cargo, dist, vm};
+use crate::setup::{packages, services};
+use crate::{cargo, dist, lab, vm};
 
 /// The arguments of `cargo xtask demo`.
 #[derive(clap::Args)]
@@ -34,8 +34,7 @@ enum Demo {
 
 /// Runs the demo and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    setup::require_root_on_debian("installs packages and creates network namespaces")?;
-    setup::require_namespaces()?;
+    lab::require()?;
     let (name, extra_packages, servers): (_, _, &[_]) = match args.demo {
         _ if args.web => ("web", [].as_slice(), &[services::ETCD]),
         Demo::Tour => ("tour", [].as_slice(), &[services::ETCD]),
@@ -43,7 +42,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         Demo::Overlay => ("overlay", packages::OVERLAY_DEMO, &[services::ETCD, services::SERF]),
     };
     packages::install(&[packages::TOUR, extra_packages])?;
-    services::unpack(servers)?;
+    services::unpack(&[&[services::BUSYBOX], servers].concat())?;
     let binaries = args.binaries.or_build(|| cargo::build_like_tests(&["trunkline", "trunkline-demo"]))?;
     let mut command = vec![binaries.join("trunkline-demo").display().to_string(), name.to_owned()];
     if let Some(path) = &args.svg {

@@ -13,19 +13,30 @@ pub(crate) enum Error {
     File { operation: &'static str, path: PathBuf, source: std::io::Error },
     #[error("unexpected result from {program}: {reason}")]
     UnexpectedOutput { program: &'static str, reason: String },
-    #[error("this command needs root because it {reason}\nhint: install sudo, or run the command as root")]
+    #[error(
+        "this command needs root because it {reason}\n\
+         hint: run it as root or as a user with sudo; a container also needs `docker run --privileged`"
+    )]
     NotRoot { reason: &'static str },
     #[error(
         "this command needs Debian or Ubuntu because it installs packages with apt\n\
-         hint: on other distributions, `cargo xtask dist` builds static binaries and `cargo test --workspace` runs \
-         the unit tests"
+         hint: run it in a container from `docker run --privileged rust`; `cargo xtask dist` builds on any distribution"
     )]
     NotDebian,
     #[error(
-        "failed to create a network namespace: {reason}\n\
-         hint: use a physical or virtual machine, or a container that was started with --privileged"
+        "this command needs to create network namespaces ({reason})\n\
+         hint: use a physical or virtual machine, or start the container with `docker run --privileged`"
     )]
     NoNamespaces { reason: String },
+    #[error(
+        "rootless containers need user namespaces, which this machine restricts ({reason})\n\
+         hint: on Ubuntu, allow them with `sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0`"
+    )]
+    NoUserNamespaces { reason: String },
+    #[error("failed to download Consul from Debian 11: {0}\nhint: try again later, or put any `consul` on PATH")]
+    NoConsul(Box<Error>),
+    #[error("failed to install {name}: {source}\nhint: try again later, or put `{name}` on PATH")]
+    NoTool { name: &'static str, source: Box<Error> },
     #[error("the package is installed, but the daemon does not respond\nhint: see `journalctl -u trunkline`")]
     DaemonNotRunning,
     #[error("`apt-get {arguments}` failed:\n{log}")]

@@ -13,6 +13,7 @@ mod dist;
 mod error;
 mod fuzz;
 mod install;
+mod lab;
 mod lint;
 mod probe;
 mod process;
@@ -83,6 +84,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    process::reset_inherited_settings();
+
     let result = match Cli::parse().command {
         Command::Demo(args) => demo::run(&args),
         Command::Install(args) => install::run(&args).map(|()| 0),

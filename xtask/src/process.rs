@@ -8,8 +8,23 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 
+use rustix::fs::Mode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
+
 use crate::error::Error;
 use crate::progress;
+
+/// Sets the umask and the limit of open files, for this process and its commands.
+pub(crate) fn reset_inherited_settings() {
+    // Other users must be able to read the packages, programs and root file systems that the commands create.
+    umask(Mode::from_raw_mode(0o022));
+
+    // virtiofsd keeps a descriptor for each file that its guest has seen, and a login's usual limit is 1,024.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        eprintln!("warning: failed to raise the limit of open files: {error}");
+    }
+}
 
 /// Returns `PATH` with the sbin directories appended, which Debian omits for regular users.
 pub(crate) fn search_path() -> OsString {
@@ -33,14 +48,23 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// Returns the executable that [`command`] would run, or `None` if it is not installed.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
-    env::split_paths(&search_path())
+    find_in(&search_path(), program)
+}
+
+/// Returns the executable that a test host would run. Its search path has only packaged programs.
+pub(crate) fn find_packaged(program: &str) -> Option<PathBuf> {
+    find_in("/usr/sbin:/usr/bin:/sbin:/bin".as_ref(), program)
+}
+
+fn find_in(path: &OsStr, program: &str) -> Option<PathBuf> {
+    env::split_paths(path)
         .map(|dir| dir.join(program))
         .find(|file| std::fs::metadata(file).is_ok_and(|m| m.is_file() && m.mode() & 0o111 != 0))
 }
 
-/// Returns whether the effective user is root, based on the owner of /proc/self.
+/// Returns whether the effective user is root.
 pub(crate) fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|m| m.uid() == 0)
+    rustix::process::geteuid().is_root()
 }
 
 /// Prints a command and runs it with inherited output. Fails on a nonzero exit code.

@@ -22,15 +22,20 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) fn authorize(reason: &'static str) -> Result<(), Error> {
     static IS_AUTHORIZED: OnceLock<bool> = OnceLock::new();
     let ask = || {
+        if process::find("sudo").is_none() {
+            return false;
+        }
         eprintln!("This command uses sudo because it {reason}.");
-        let is_granted = process::command("sudo").arg("true").status().is_ok_and(|status| status.success());
+        if !process::command("sudo").arg("true").status().is_ok_and(|status| status.success()) {
+            return false;
+        }
         thread::spawn(|| {
             loop {
                 thread::sleep(REFRESH_INTERVAL);
                 let _ = process::command("sudo").args(["-n", "true"]).stdin(Stdio::null()).output();
             }
         });
-        is_granted
+        true
     };
     if process::is_root() || *IS_AUTHORIZED.get_or_init(ask) { Ok(()) } else { Err(Error::NotRoot { reason }) }
 }

@@ -17,19 +17,25 @@ pub(crate) fn build() -> Result<PathBuf, Error> {
 
 /// Runs a script from `package.json` as a named phase, after installing what it needs.
 pub(crate) fn run_script(phase: &str, script: &str) -> Result<(), Error> {
-    packages::install(&[packages::WEB])?;
+    install_tools()?;
+    progress::phase(phase, || npm(&["run", "--silent", script]))
+}
+
+/// Installs Node.js and the npm packages, unless they are present.
+pub(crate) fn install_tools() -> Result<(), Error> {
+    packages::install_node()?;
     if !has_current_modules() {
         // No dependency needs an install script, and they would often run as root.
         progress::phase("Installing npm packages", || npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
     }
-    progress::phase(phase, || npm(&["run", "--silent", script]))
+    Ok(())
 }
 
 /// Checks the npm packages that the page contains for security advisories.
 ///
 /// The build tools are left out, because they are not shipped, and read only this repository.
 pub(crate) fn audit() -> Result<(), Error> {
-    packages::install(&[packages::WEB])?;
+    packages::install_node()?;
     npm(&["audit", "--package-lock-only", "--omit=dev"])
 }
 

@@ -52,9 +52,6 @@ enum Command {
 }
 
 /// Runs the selected demo and exits with code 1 if any check fails.
-///
-/// Do not spawn threads before the demo starts. Without root it enters a user namespace, which requires a
-/// single-threaded process (unshare(2)).
 fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Tour { svg } => tour::run(svg.as_deref()),
@@ -76,7 +73,6 @@ fn print_error(line: &str) {
 }
 
 fn lan() -> Result<u8, testkit::Error> {
-    testkit::become_root_in_user_namespace()?;
     let missing = prerequisites::missing()?;
     if !missing.is_empty() {
         for line in &missing {

@@ -16,9 +16,7 @@ pub(super) fn resolve(host: &Host, label: &str, address: &str) -> Result<bool, E
         return Ok(false);
     }
 
-    // The host has its own mount namespace.
-    let script = format!("echo {address} {label}.local > /run/hosts && mount --bind /run/hosts /etc/hosts");
-    host.run("sh", ["-c", &script])?;
+    host.configure("hosts", &format!("{address} {label}.local"))?;
     Ok(true)
 }
 

@@ -1,7 +1,5 @@
 //! Checks for the binaries and kernel features that the demos require.
 
-use std::path::{Path, PathBuf};
-
 use testkit::{Error, Host, Switch};
 
 /// The binaries that the LAN demo requires, and their Debian packages.
@@ -43,9 +41,7 @@ pub(super) fn programs_missing(needed: &[(&str, &str)]) -> Option<String> {
 }
 
 fn installed(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let more = ["/usr/sbin", "/sbin"].map(PathBuf::from);
-    std::env::split_paths(&path).chain(more).any(|directory| directory.join(program).is_file())
+    std::env::split_paths(testkit::PATH).any(|directory| directory.join(program).is_file())
 }
 
 /// Lists unsupported interface types. Probes by creating them, because drivers can be built in or loaded on demand.
@@ -59,8 +55,7 @@ fn modules_missing() -> Result<Vec<String>, Error> {
     }
     for (label, module, kind) in LINKS {
         let arguments = ["link", "add", "link", "dm0", "name", "probe", "type"].iter().chain(*kind);
-        let ip = if Path::new("/usr/sbin/ip").exists() { "/usr/sbin/ip" } else { "ip" };
-        if host.output(ip, arguments)?.success() {
+        if host.output("ip", arguments)?.success() {
             host.delete("probe")?;
         } else {
             missing.push(format!("{label} interfaces (module {module})"));

@@ -34,7 +34,6 @@ const PING_TIMEOUT_SECONDS: u32 = 60;
 
 /// Runs the tour and returns its exit code. If it succeeds, saves the output to `svg_path`.
 pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Error>> {
-    testkit::become_root_in_user_namespace()?;
     if let Some(message) = prerequisites::programs_missing(PROGRAMS) {
         return Err(message.into());
     }

@@ -11,7 +11,7 @@ use std::{fmt, io, thread};
 
 use rustix::io::Errno;
 use rustix::process::{Signal, chdir, getppid, set_parent_process_death_signal};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
 use crate::Error;
 use crate::mounts::Mounts;
@@ -54,8 +54,8 @@ impl fmt::Display for Output {
     }
 }
 
-/// Configures `command` to start in the given network and mount namespaces.
-pub(crate) fn set_namespaces(command: &mut Command, namespace: &Sandbox, mounts: &Mounts) {
+/// Configures `command` to start in the given network and mount namespaces, and to see `hostname`.
+pub(crate) fn set_namespaces(command: &mut Command, namespace: &Sandbox, mounts: &Mounts, hostname: String) {
     let network: RawFd = namespace.raw_fd();
     let mounts: RawFd = mounts.raw_fd();
     // Entering a mount namespace resets the working directory (setns(2)), so restore it afterward.
@@ -67,6 +67,9 @@ pub(crate) fn set_namespaces(command: &mut Command, namespace: &Sandbox, mounts:
             let file = unsafe { BorrowedFd::borrow_raw(fd) };
             move_into_link_name_space(file.as_fd(), Some(kind))?;
         }
+        // SAFETY: no descriptor table is unshared.
+        unsafe { unshare_unsafe(UnshareFlags::NEWUTS) }?;
+        rustix::system::sethostname(hostname.as_bytes())?;
         if let Some(directory) = &directory {
             chdir(directory.as_c_str())?;
         }

@@ -154,12 +154,7 @@ impl<'h> TestDaemon<'h> {
     /// Runs a shell command on the daemon's host, with a `trunkline` on `PATH` that connects to this daemon.
     pub fn shell(&self, line: &str) -> Result<Output, Error> {
         let mut command = self.command("sh", ["-c", line]);
-        let inherited = env::var_os("PATH").unwrap_or_default();
-        // Debian installs `ip` and `traceroute` outside a regular user's PATH.
-        let sbin = ["/usr/sbin", "/sbin"].map(PathBuf::from);
-        let directories =
-            [self.directory.path().join("bin")].into_iter().chain(env::split_paths(&inherited)).chain(sbin);
-        command.env("PATH", env::join_paths(directories).unwrap_or(inherited));
+        command.env("PATH", format!("{}/bin:{}", self.directory.path().display(), crate::PATH));
         let mut output = command::run(self.host().name(), command)?;
         line.clone_into(&mut output.command);
         Ok(output)
@@ -167,16 +162,7 @@ impl<'h> TestDaemon<'h> {
 
     fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = self.host().command(program, arguments);
-        for (name, _) in env::vars_os() {
-            if name.to_string_lossy().starts_with("TRUNKLINE_") {
-                command.env_remove(name);
-            }
-        }
-        command
-            .env_remove("NOTIFY_SOCKET")
-            .env_remove("LISTEN_FDS")
-            .env(SOCKET, self.socket())
-            .env(MARKER_ENV, self.socket());
+        command.env(SOCKET, self.socket()).env(MARKER_ENV, self.socket());
         command
     }
 

@@ -2,18 +2,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Error, Host, until};
+use crate::{Error, Host, Process};
 
 const RESERVATIONS: &str = "reservations";
 
 /// A DHCP server on a test host. It is killed when dropped.
 pub struct DhcpServer {
-    child: Child,
+    process: Process,
     directory: TempDir,
 }
 
@@ -67,7 +66,7 @@ impl DhcpServer {
     pub fn set_reservations(&self, lines: &str) -> Result<(), Error> {
         fs::write(self.directory.path().join(RESERVATIONS), lines)
             .map_err(Error::io("write dnsmasq's reservations"))?;
-        kill_process(Pid::from_child(&self.child), Signal::HUP).map_err(Error::io("reload dnsmasq"))
+        self.process.signal(Signal::HUP)
     }
 
     /// Starts dnsmasq as a DHCP relay (RFC 1542) from the local address `from` to the server at `to`.
@@ -108,7 +107,7 @@ impl DhcpServer {
             written.map_err(Error::io("write dhcpd's configuration"))?;
             let file = file.display().to_string();
             let leases = leases.display().to_string();
-            Ok(["-f", "--no-pid", "-cf", &file, "-lf", &leases, "eth0"].map(str::to_owned).into())
+            Ok(["-d", "--no-pid", "-cf", &file, "-lf", &leases, "eth0"].map(str::to_owned).into())
         })
     }
 
@@ -160,16 +159,18 @@ impl DhcpServer {
         let routes = ["fd11::/64", "fd12::/64", "fd13::/64", "2000::/3"].map(|to| format!("route {to} {{}};")).concat();
         let configuration = format!("interface eth0 {{ {settings} {routes} }};\n");
         fs::write(&file, configuration).map_err(Error::io("write radvd's configuration"))?;
-        let arguments = ["-n", "-C", &file.display().to_string(), "-p", &pid.display().to_string()];
-        let mut command = host.command("radvd", arguments);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(Self { child: host.spawn(command)?, directory })
+        let arguments = ["-n", "-m", "stderr", "-C", &file.display().to_string(), "-p", &pid.display().to_string()];
+        Ok(Self { process: Process::spawn(host, host.command("radvd", arguments))?, directory })
     }
 
     fn start_dnsmasq(host: &Host, arguments: impl FnOnce(&Path) -> Result<Vec<String>, Error>) -> Result<Self, Error> {
         // A change of user or group would cancel the signal that ends the server with this process (prctl(2)).
-        let fixed = ["-k", "--conf-file=/dev/null", "--user=root", "--group=root"].map(str::to_owned);
-        Self::start(host, "dnsmasq", |directory| Ok(fixed.into_iter().chain(arguments(directory)?).collect()))
+        let fixed = ["-k", "--log-facility=-", "--user=root", "--group=root"].map(str::to_owned);
+        let mut server =
+            Self::start(host, "dnsmasq", |directory| Ok(fixed.into_iter().chain(arguments(directory)?).collect()))?;
+        // dnsmasq opens its port before it has checked all of its settings.
+        server.process.wait_until(|process| process.log().contains("started, version"))?;
+        Ok(server)
     }
 
     fn start(
@@ -192,24 +193,16 @@ impl DhcpServer {
         let mut command = host.command(program, arguments(directory.path())?);
         // Kea 2.6.3 and later reject lease files outside the data directory.
         command.envs(["KEA_PIDFILE_DIR", "KEA_LOCKFILE_DIR", "KEA_DHCP_DATA_DIR"].map(|name| (name, directory.path())));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let server = Self { child: host.spawn(command)?, directory };
+        let mut server = Self { process: Process::spawn(host, command)?, directory };
         let file = format!("/proc/thread-self/net/{protocol}");
         let is_taken = || fs::read_to_string(&file).is_ok_and(|sockets| sockets.contains(&format!(":{port:04X} ")));
-        until(&format!("{program} is listening"), || host.enter(is_taken).unwrap_or(false));
+        server.process.wait_until(|_| host.enter(is_taken).unwrap_or(false))?;
         Ok(server)
     }
 
     /// Returns the contents of the server's lease file, one lease per line.
     pub fn leases(&self) -> String {
         fs::read_to_string(leases(self.directory.path())).unwrap_or_default()
-    }
-}
-
-impl Drop for DhcpServer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

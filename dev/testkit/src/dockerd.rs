@@ -16,7 +16,7 @@ use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command, podman};
 
 /// The environment variable with another `dockerd` to run: its path, optionally followed by flags.
 const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
-/// The only binary in the test image, from the busybox-static package.
+/// The only binary in the test image. `cargo xtask` makes sure that it is statically linked.
 const BUSYBOX: &str = "/bin/busybox";
 
 /// The environment variable that marks Docker's processes for [`Reaper`]. The test image sets it for containers.
@@ -40,7 +40,7 @@ impl GivenDockerd {
         let program = PathBuf::from(command.split_whitespace().next()?);
 
         // Docker 29 asks for time namespaces, which Debian's runc does not know. Older versions have no such flag.
-        let help = Command::new(&program).arg("--help").output();
+        let help = crate::command(&program).arg("--help").output();
         if !help.is_ok_and(|help| help.status.success() && !String::from_utf8_lossy(&help.stdout).contains("--feature"))
         {
             command += " --feature time-namespaces=false";
@@ -58,10 +58,6 @@ pub struct Dockerd<'h> {
     process: Supervisor<'h>,
     reaper: Reaper,
     arguments: Vec<String>,
-    /// The path of `dockerd`.
-    server: String,
-    /// The path of `docker`.
-    client: String,
 }
 
 impl<'h> Dockerd<'h> {
@@ -88,10 +84,8 @@ impl<'h> Dockerd<'h> {
         // Use tmpfs because not every file system can back overlayfs.
         host.run("mount", [OsStr::new("-t"), OsStr::new("tmpfs"), OsStr::new("tmpfs"), data.as_os_str()])?;
         let arguments = arguments.iter().map(|a| a.as_ref().to_owned()).collect();
-        let server = locate(host, "dockerd")?;
-        let client = locate(host, "docker")?;
-        let process = Supervisor::new(host, Path::new(&server), directory.path());
-        let mut dockerd = Self { directory, process, reaper, arguments, server, client };
+        let process = Supervisor::new(host, Path::new("dockerd"), directory.path());
+        let mut dockerd = Self { directory, process, reaper, arguments };
         // dockerd waits only 15 s for containerd, which is too short on a cold, shared file system.
         let mut tries = 1;
         while let Err(error) = dockerd.launch() {
@@ -111,15 +105,12 @@ impl<'h> Dockerd<'h> {
     pub fn launch(&mut self) -> Result<(), Error> {
         // A stale PID file may refer to a PID that has been reused.
         let _ = fs::remove_file(self.path("pid"));
-        // Docker hosts that share a store need distinct hostnames.
-        let mut command = self.command("unshare", ["--uts", "sh", "-c", "hostname \"$0\" && exec \"$@\""]);
-        command.arg(self.host().name());
-        match GivenDockerd::from_env() {
+        let mut command = match GivenDockerd::from_env() {
             Some(given) => {
-                let path = format!("PATH={}:/usr/sbin:/usr/bin:/sbin:/bin", given.directory.display());
-                command.args(["env", &path]).args(given.command.split_whitespace())
+                let path = format!("PATH={}:{}", given.directory.display(), crate::PATH);
+                self.command("env", [path.as_str()].into_iter().chain(given.command.split_whitespace()))
             }
-            None => command.arg(&self.server),
+            None => self.command::<&str>("dockerd", []),
         };
         for (flag, file) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")] {
             command.arg(flag).arg(self.path(file));
@@ -167,7 +158,7 @@ impl<'h> Dockerd<'h> {
 
     /// Builds a `docker` command that connects to this dockerd.
     pub fn client<I: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = I>) -> Command {
-        let mut command = self.command(&self.client, ["--host"]);
+        let mut command = self.command("docker", ["--host"]);
         command.arg(self.address()).args(arguments);
         command
     }
@@ -212,14 +203,7 @@ impl<'h> Dockerd<'h> {
 
     fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = self.host().command(program, arguments);
-        // Debian installs iptables and runc outside a regular user's PATH.
-        let inherited = env::var_os("PATH").unwrap_or_default();
-        let directories = env::split_paths(&inherited).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
-        command.env("PATH", env::join_paths(directories).unwrap_or(inherited));
-        for variable in ["NOTIFY_SOCKET", "LISTEN_FDS", "DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_CONFIG"] {
-            command.env_remove(variable);
-        }
-        command.env("HOME", self.directory.path()).env(MARKER_ENV, self.directory.path());
+        command.env(MARKER_ENV, self.directory.path());
         command
     }
 
@@ -270,14 +254,6 @@ impl Drop for Dockerd<'_> {
         self.reaper.kill();
         remove_cgroups(&self.control_group());
     }
-}
-
-/// Returns the path of one of Docker's programs, which packages put in different directories.
-///
-/// A package's program is preferred to any other on `PATH`, so that the client matches the server.
-fn locate(host: &Host, program: &str) -> Result<String, Error> {
-    let script = format!("PATH=/usr/sbin:/usr/bin:$PATH; command -v {program}");
-    Ok(host.run("sh", ["-c", &script])?.stdout.trim_end().to_owned())
 }
 
 fn mark(directory: &Path) -> String {

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 /// An error from creating or using a test network. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The process is not root and cannot use a user namespace.
+    /// The process lacks the capabilities to create namespaces.
     #[error(
-        "failed to create network namespaces: {reason}; hint: run as root, or use `unshare --user \
-         --map-root-user --net --mount -- COMMAND` if user namespaces are enabled"
+        "failed to create a network namespace: {reason}; hint: run as root, and start a container with --privileged"
     )]
     NotPermitted {
         /// The underlying OS error.
@@ -133,4 +132,11 @@ impl Error {
             _ => None,
         }
     }
+}
+
+/// Joins the last lines of a log into one, for an error message.
+pub(crate) fn log_tail(log: &str) -> String {
+    const LINES: usize = 8;
+    let lines: Vec<_> = log.lines().filter(|line| !line.is_empty()).collect();
+    lines[lines.len().saturating_sub(LINES)..].join("; ")
 }

@@ -22,6 +22,7 @@
 //! # Ok(()) }
 //! ```
 
+mod baseline;
 mod capture;
 mod command;
 mod daemon;
@@ -38,7 +39,7 @@ mod namespace;
 mod netlink;
 mod ping;
 mod podman;
-mod privilege;
+mod process;
 mod reaper;
 mod server;
 mod service;
@@ -53,6 +54,7 @@ use std::path::PathBuf;
 /// The environment variable that selects another Debian root file system to take Docker and Podman from.
 pub const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_RUNTIMES";
 
+pub use baseline::{PATH, command};
 pub use capture::Capture;
 pub use command::Output;
 pub use daemon::{TestDaemon, cni_program, program};
@@ -63,10 +65,11 @@ pub use dockerd::Dockerd;
 pub use error::Error;
 pub use host::Host;
 pub use machine::Machine;
-pub use namespace::Sandbox;
+pub use mounts::unshare_mounts;
+pub use namespace::{Sandbox, unshare_network};
 pub use ping::Ping;
 pub use podman::Podman;
-pub use privilege::become_root_in_user_namespace;
+pub use process::Process;
 pub use server::{
     Certificate, ConsulCluster, ConsulOptions, ConsulServer, EtcdCluster, EtcdOptions, EtcdServer, Server,
     ServerLocation, StoreCluster, StoreServer, TestCa,

@@ -38,6 +38,7 @@ rm -rf "$root/etc/systemd/system/timers.target.wants" "$root/var/lib/dbus/machin
 : > "$root/etc/machine-id"
 echo "$hostname" > "$root/etc/hostname"
 printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$hostname" > "$root/etc/hosts"
+cp --remove-destination /etc/resolv.conf "$root/etc"
 # Image storage uses overlayfs, which cannot write to another overlay.
 for storage in docker containerd containers; do
     mkdir -p "$root/var/lib/$storage"
@@ -69,7 +70,6 @@ mkdir "$groups/$name"
 sh -c '
     echo $$ > "$2/cgroup.procs"
     exec unshare --cgroup --pid --uts --ipc --fork --kill-child --mount sh -ec '\''
-        export PATH=/usr/sbin:/usr/bin:/sbin:/bin
         cd "$1"
         mount -t sysfs sysfs sys
         mount -t cgroup2 cgroup2 sys/fs/cgroup
@@ -250,7 +250,7 @@ impl<'h> Machine<'h> {
         let args: Vec<String> =
             enter.map(str::to_owned).into_iter().chain(args.into_iter().map(|w| w.as_ref().to_owned())).collect();
         let mut command = self.host.command("nsenter", args);
-        command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("DEBIAN_FRONTEND", "noninteractive");
+        command.env("DEBIAN_FRONTEND", "noninteractive");
         command::run(self.host.name(), command)
     }
 

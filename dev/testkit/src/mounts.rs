@@ -12,8 +12,8 @@ use rustix::mount::{
 };
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::Error;
 use crate::namespace::{Sandbox, run_on_thread};
+use crate::{Error, baseline};
 
 const BOOT_ID: &CStr = c"/proc/sys/kernel/random/boot_id";
 const CONTROL_GROUPS: &CStr = c"/sys/fs/cgroup";
@@ -28,17 +28,13 @@ pub(crate) struct Mounts {
 }
 
 impl Mounts {
-    /// Creates a mount namespace for `network`, starting from a copy of this process's mounts.
+    /// Creates a mount namespace for `network`.
     pub(crate) fn new(network: &Sandbox) -> Result<Self, Error> {
-        let create = || -> Result<OwnedFd, Errno> {
-            move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
-            // SAFETY: the descriptor table stays shared. Only this short-lived thread changes its mount namespace.
-            unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
-            mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
-            mount_run_and_sys()?;
-            open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
-        };
-        Ok(Self { file: run_on_thread(create).map_err(Error::io("create a mount namespace"))? })
+        network.enter(|| {
+            unshare_mounts()?;
+            let file = open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
+            Ok(Self { file: file.map_err(Error::io("open a mount namespace"))? })
+        })?
     }
 
     /// Empties /run, mounts /sys for the new namespace `network`, and changes the boot ID.
@@ -61,6 +57,18 @@ impl Mounts {
     pub(crate) fn raw_fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
+}
+
+/// Moves the calling thread into a new mount namespace that has the files of a test host.
+pub fn unshare_mounts() -> Result<(), Error> {
+    let create = || -> io::Result<()> {
+        // SAFETY: the descriptor table stays shared. Only this thread's mount namespace changes.
+        unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
+        mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+        baseline::files::apply()?;
+        Ok(mount_run_and_sys()?)
+    };
+    create().map_err(Error::io("create a mount namespace"))
 }
 
 fn mount_run_and_sys() -> Result<(), Errno> {

@@ -2,13 +2,14 @@
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
-use std::{panic, thread};
+use std::{fs, io, panic, thread};
 
 use rustix::fs::{Mode, OFlags, open};
+use rustix::io::Errno;
 use rustix::process::getpid;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{Error, capture, privilege};
+use crate::{Error, baseline, capture};
 
 /// A network namespace that is kept alive by a file descriptor instead of a process.
 #[derive(Debug)]
@@ -19,7 +20,10 @@ pub struct Sandbox {
 impl Sandbox {
     /// Creates a namespace. Loopback is down, as it is in a container runtime's new namespace.
     pub fn new() -> Result<Self, Error> {
-        Self::from_result(run_on_thread(unshare_network))
+        run_on_thread(|| {
+            unshare_network()?;
+            Self::open(Path::new("/proc/thread-self/ns/net"))
+        })
     }
 
     /// Opens an existing namespace, such as `/proc/PID/ns/net`.
@@ -33,12 +37,20 @@ impl Sandbox {
         self.enter(|| capture::send(link, frame))?.map_err(Error::io("send a frame"))
     }
 
-    fn from_result(created: rustix::io::Result<OwnedFd>) -> Result<Self, Error> {
-        match created {
-            Ok(file) => Ok(Self { file }),
-            Err(errno) if !privilege::is_capable() => Err(Error::NotPermitted { reason: errno.into() }),
-            Err(errno) => Err(Error::io("create a network namespace")(errno)),
-        }
+    /// Sets `rp_filter` everywhere except on Trunkline's own interfaces.
+    ///
+    /// Setting `all` is not enough, because the kernel uses the larger of that and the interface's value.
+    pub fn set_rp_filter(&self, mode: u8) -> Result<(), Error> {
+        let write = || -> io::Result<()> {
+            for entry in fs::read_dir("/proc/sys/net/ipv4/conf")? {
+                let entry = entry?;
+                if !entry.file_name().to_string_lossy().starts_with("tl-") {
+                    fs::write(entry.path().join("rp_filter"), mode.to_string())?;
+                }
+            }
+            Ok(())
+        };
+        self.enter(write)?.map_err(Error::io("set rp_filter"))
     }
 
     /// Captures the frames that a link sends and receives from now on.
@@ -85,11 +97,14 @@ impl AsFd for Sandbox {
     }
 }
 
-/// Moves the calling thread into a new network namespace and returns its descriptor.
-fn unshare_network() -> rustix::io::Result<OwnedFd> {
-    // SAFETY: only this thread's network namespace changes, and the thread then exits.
-    unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
-    open("/proc/thread-self/ns/net", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+/// Moves the calling thread into a new network namespace that has the sysctls of a test host.
+pub fn unshare_network() -> Result<(), Error> {
+    // SAFETY: the descriptor table stays shared. Only this thread's network namespace changes.
+    match unsafe { unshare_unsafe(UnshareFlags::NEWNET) } {
+        Ok(()) => baseline::sysctls::apply().map_err(Error::io("set the sysctls of a network namespace")),
+        Err(Errno::PERM) => Err(Error::NotPermitted { reason: Errno::PERM.into() }),
+        Err(errno) => Err(Error::io("create a network namespace")(errno)),
+    }
 }
 
 /// Runs a closure on a new thread and propagates any panic.

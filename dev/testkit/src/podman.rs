@@ -57,11 +57,10 @@ driver = "overlay"
 runroot = "/run/containers/storage"
 graphroot = "/var/lib/containers/storage"
 END
-mkdir "$dir/etc" "$dir/etc-work"
-mount -t overlay -o "lowerdir=/etc,upperdir=$dir/etc,workdir=$dir/etc-work" overlay /etc
+cp --remove-destination /etc/hosts /etc/resolv.conf "$root/etc"
 mkdir -p /etc/containers/networks "$root/etc/containers/networks"
 mount --bind "$root/etc/containers/networks" /etc/containers/networks
-cp "$tree/usr/bin/busybox" "$root/image/bin"
+cp /bin/busybox "$root/image/bin"
 for tool in cat ip ping sh sleep wget; do ln -s busybox "$root/image/bin/$tool"; done
 tar -C "$root/image" -c . | chroot "$root" podman import --quiet - busybox
 "#;
@@ -120,9 +119,8 @@ impl<'h> Podman<'h> {
     }
 
     /// Works like [`Self::start`], but all commands run as the user alice.
-    pub fn start_rootless(daemon: &TestDaemon<'h>, plugin: &Path, resolv_conf: &Path) -> Result<Self, Error> {
+    pub fn start_rootless(daemon: &TestDaemon<'h>, plugin: &Path) -> Result<Self, Error> {
         let mut podman = Self::start(daemon, plugin)?;
-        podman.host.run("cp", [resolv_conf, &podman.root.join("etc/resolv.conf")])?;
         let mut command = podman.host.command("sh", ["-c", PREPARE_ROOTLESS, "sh"]);
         command.arg(&podman.root).env("TRUNKLINE_SOCKET", &podman.socket);
         podman.rootless = Some(podman.succeeded(command::run(podman.host.name(), command)?)?.stdout.trim().to_owned());

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::{fs, io};
 
 use rustix::event::{PollFd, PollFlags, poll};
@@ -31,7 +31,7 @@ pub(crate) struct Reaper {
 impl Reaper {
     /// Starts a watchdog that kills the marked processes and removes `directory` when this process exits.
     pub(crate) fn watch(entries: [String; 2], directory: &Path) -> Result<Self, Error> {
-        let mut command = Command::new("sh");
+        let mut command = crate::command("sh");
         command
             .args(["-c", WATCHDOG_SCRIPT, "sh"])
             .arg(directory)

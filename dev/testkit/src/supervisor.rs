@@ -10,10 +10,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, kill_process, pidfd_open, waitid};
 
+use crate::error::log_tail;
 use crate::{Error, Host};
-
-/// The number of log lines to include in an error.
-const LOG_TAIL_LINES: usize = 8;
 
 /// A restartable process on a test host that signals readiness with sd_notify(3).
 pub(crate) struct Supervisor<'h> {
@@ -101,9 +99,7 @@ impl<'h> Supervisor<'h> {
 
     /// Builds an error from the exit status and the last log lines.
     pub(crate) fn exit_error(&self, status: ExitStatus) -> Error {
-        let log = self.log();
-        let lines: Vec<_> = log.lines().rev().take(LOG_TAIL_LINES).collect();
-        let log = lines.into_iter().rev().collect::<Vec<_>>().join("; ");
+        let log = log_tail(&self.log());
         Error::DaemonExited { program: self.program.clone(), host: self.host.name().to_owned(), status, log }
     }
 }

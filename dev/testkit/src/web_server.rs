@@ -23,9 +23,8 @@ impl WebServer {
 
     /// Starts a server like [`Self::start`], but in this process's network namespace, where a browser can reach it.
     pub fn start_here(daemon: &TestDaemon<'_>, flags: &[&str]) -> Result<Self, Error> {
-        let mut command = Command::new(daemon.program());
+        let mut command = crate::command(daemon.program());
         command.arg("web").args(flags).env("TRUNKLINE_SOCKET", daemon.socket());
-        command.env_remove("TRUNKLINE_PUBLIC_SOCKET").env_remove("NOTIFY_SOCKET");
         Self::spawn(command)
     }
 

@@ -1,6 +1,6 @@
 //! Tools written in Rust that Debian does not package. They are installed into the cache if they are not on PATH.
 //!
-//! Compiling them takes minutes, so that is done only on machines that cannot run the pinned conda-forge builds.
+//! Compiling them takes minutes, so that is done only on machines that cannot get or run the pinned conda-forge builds.
 
 use std::path::{Path, PathBuf};
 
@@ -26,31 +26,32 @@ pub(crate) const MDBOOK: Tool = Tool { name: "mdbook", version: "0.5.2", feature
 impl Tool {
     /// Returns the path of the tool, installing it first if necessary.
     pub(crate) fn install(&self) -> Result<PathBuf, Error> {
-        if let Some(path) = process::find(self.name)
-            && self.is_recent_enough(&path)
-        {
-            return Ok(path);
+        let root = apt::cache()?.join("tools");
+        let compiled = root.join("bin").join(self.name);
+        for path in process::find(self.name).iter().chain([&compiled]) {
+            if self.is_recent_enough(path) {
+                return Ok(path.clone());
+            }
         }
+
         if conda::is_supported() {
-            return Ok(self.prebuilt.install()?.join(self.name));
+            match self.prebuilt.install() {
+                Ok(directory) => return Ok(directory.join(self.name)),
+                Err(error) => eprintln!("warning: compiling {}, because its download failed: {error}", self.name),
+            }
         }
-        self.compile()
+        self.compile(&root).map_err(|error| Error::NoTool { name: self.name, source: Box::new(error) })?;
+        Ok(compiled)
     }
 
-    /// Compiles the tool unless it is cached, and returns its path.
-    fn compile(&self) -> Result<PathBuf, Error> {
-        let root = apt::cache()?.join("tools");
-        let cached = root.join("bin").join(self.name);
-        if self.is_recent_enough(&cached) {
-            return Ok(cached);
-        }
+    /// Compiles the tool into `root/bin`.
+    fn compile(&self, root: &Path) -> Result<(), Error> {
         // An optimized build takes minutes longer than it would ever save.
         let mut command = cargo::command();
         command.env_remove("CARGO_TARGET_DIR").env("CARGO_PROFILE_DEV_DEBUG", "false");
         command.args(["install", self.name, "--version", self.version, "--locked", "--debug", "--quiet"]);
         command.args(["--no-default-features", "--features", self.features, "--root"]).arg(root);
-        progress::phase(&format!("Building {} (first run only)", self.name), || process::run(&mut command))?;
-        Ok(cached)
+        progress::phase(&format!("Building {} (first run only)", self.name), || process::run(&mut command))
     }
 
     fn is_recent_enough(&self, path: &Path) -> bool {

@@ -128,7 +128,9 @@ impl Package {
         let run = |program, args: &[&str]| process::output(process::command(program).args(args).current_dir(directory));
         let file = format!("{}.conda", self.name);
         let url = format!("{CHANNEL}/{file}");
-        run("curl", &["--fail", "--silent", "--show-error", "--location", "--retry", "3", "--output", &file, &url])?;
+        let limits = ["--retry", "3", "--connect-timeout", "15", "--speed-time", "30"];
+        let download = ["--fail", "--silent", "--show-error", "--location", "--output", &file, &url];
+        run("curl", &[limits.as_slice(), &download].concat())?;
         let checksum = run("sha256sum", &[&file])?;
         let found = checksum.split_whitespace().next().unwrap_or_default();
         if found != self.sha256 {

@@ -16,9 +16,10 @@ use crate::{process, rootfs, sudo, vm};
 /// Installs the dependencies of every xtask command.
 pub(crate) fn everything() -> Result<(), Error> {
     require_root_on_debian("installs packages")?;
-    packages::install(&[packages::BUILD, packages::WEB])?;
+    packages::install(&[packages::BUILD])?;
     Need::all()
         .into_iter()
+        .filter(|need| ![Need::Lab, Need::UserNamespaces].contains(need))
         .filter(|need| *need != Need::Orchestrators || conda::is_supported())
         .try_for_each(Need::install)?;
     vm::KERNELS.into_iter().try_for_each(vm::install)?;
@@ -41,16 +42,6 @@ pub(crate) fn require_root_on_debian(reason: &'static str) -> Result<(), Error> 
     require_apt().and_then(|()| sudo::authorize(reason))
 }
 
-/// Checks that network and mount namespaces can be created, which root in a container usually cannot do.
-pub(crate) fn require_namespaces() -> Result<(), Error> {
-    let mut command = sudo::elevate(process::command("unshare").args(["--net", "--mount", "true"]));
-    let output = command.output().map_err(process::start_error(&command))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(Error::NoNamespaces { reason: String::from_utf8_lossy(&output.stderr).trim().to_owned() })
-}
-
 /// Installs a virtual machine that boots from a disk.
 pub(crate) fn for_kernel_reboot() -> Result<(), Error> {
     packages::install(&[&[("mkfs.ext4", "e2fsprogs")]])?;
@@ -71,6 +62,9 @@ pub(crate) fn for_artifact_tests() -> Result<(), Error> {
 
 /// Installs Nomad, Kubernetes and the base of the container image.
 pub(crate) fn for_platform_tests() -> Result<(), Error> {
+    if !conda::is_supported() {
+        return Err(Error::Usage("Nomad and Kubernetes are installed only on x86-64".to_owned()));
+    }
     conda::ORCHESTRATORS.install()?;
     rootfs::install_image_base()
 }
@@ -79,5 +73,5 @@ pub(crate) fn for_platform_tests() -> Result<(), Error> {
 pub(crate) fn for_benchmarks() -> Result<(), Error> {
     let tools = &[("iptables-nft", "iptables"), ("wg", "wireguard-tools")];
     packages::install(&[packages::BUILD, packages::TOUR, packages::OVERLAY_DEMO, tools])?;
-    services::unpack(&[services::ETCD])
+    services::unpack(&[services::BUSYBOX, services::ETCD])
 }

@@ -1,6 +1,6 @@
 //! Provides servers such as Docker and etcd without installing them, because their packages would start a service.
 //!
-//! The packages are unpacked into the cache. Only the commands that [`wrap`] returns see their files, in `/usr`.
+//! The packages are unpacked into the cache. Only the commands that [`crate::lab::wrap`] returns see their files, in `/usr`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -10,8 +10,10 @@ use tempfile::TempDir;
 
 use super::packages::List;
 use crate::error::Error;
-use crate::{apt, process, progress};
+use crate::{apt, dist, process, progress};
 
+/// Installing this package would replace Debian's usual BusyBox, and rebuild the machine's initramfs.
+pub(crate) const BUSYBOX: List = &[("busybox", "busybox-static")];
 pub(crate) const ETCD: List = &[("etcd", "etcd-server")];
 pub(crate) const SERF: List = &[("serf", "serf")];
 pub(crate) const IPERF: List = &[("iperf3", "iperf3")];
@@ -27,21 +29,13 @@ pub(crate) const RUNTIMES: List = &[("dockerd", "docker.io"), ("containerd", "co
 /// Debian 13 moved the client out of docker.io, so it can be missing after [`RUNTIMES`] only there.
 pub(crate) const DOCKER_CLIENT: List = &[("docker", "docker-cli")];
 
-/// Mounts `$0` beneath /usr, so that installed files take precedence, and runs the arguments.
-///
-/// An overlay hides the mounts below it, such as a virtual machine's kernel modules, so they are mounted again.
-const OVERLAY: &str = r#"set -e; exec 9</usr; below=$(findmnt -ln -o TARGET | grep ^/usr/ || true)
-mount -t overlay -o "lowerdir=/usr:$0" trunkline /usr
-for path in $below; do mount --no-canonicalize --bind "/proc/self/fd/9${path#/usr}" "$path"; done
-exec "$@" 9<&-"#;
-
 /// Unpacks the packages whose programs are missing, with the dependencies that this machine lacks.
 pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
     let cache = apt::cache()?;
     let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
     lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
     let root = root()?;
-    let is_missing = |program| process::find(program).is_none() && !is_unpacked(&root, program);
+    let is_missing = |program| installed(program).is_none() && !is_unpacked(&root, program);
     let missing: BTreeSet<&str> =
         lists.iter().copied().flatten().filter(|(program, _)| is_missing(program)).map(|(_, name)| *name).collect();
     if missing.is_empty() {
@@ -59,18 +53,27 @@ pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
     })
 }
 
-/// Returns a command that runs `command` in a mount namespace with the unpacked programs.
-pub(crate) fn wrap(command: Vec<String>) -> Result<Vec<String>, Error> {
-    let usr = root()?.join("usr");
-    let prefix = ["unshare", "--mount", "sh", "-c", OVERLAY, &usr.to_string_lossy()].map(str::to_owned);
-    // A command is already wrapped if xtask has run itself with sudo.
-    if !usr.exists() || command.starts_with(&prefix) {
-        return Ok(command);
-    }
-    Ok(prefix.into_iter().chain(command).collect())
+/// Returns the path of a statically linked BusyBox, which is unpacked if necessary.
+pub(crate) fn busybox() -> Result<PathBuf, Error> {
+    unpack(&[BUSYBOX])?;
+    Ok(installed("busybox").unwrap_or(root()?.join("usr/bin/busybox")))
 }
 
-fn root() -> Result<PathBuf, Error> {
+/// Returns this machine's own `program`, if the tests can use it.
+fn installed(program: &str) -> Option<PathBuf> {
+    let path = process::find_packaged(program)?;
+    let is_suitable = match program {
+        // The test images have no libraries.
+        "busybox" => dist::is_static(&fs::read(&path).ok()?),
+        // The package podman-docker has a script of this name.
+        "docker" => !fs::read(&path).ok()?.starts_with(b"#!"),
+        _ => true,
+    };
+    is_suitable.then_some(path)
+}
+
+/// Returns the directory with the files of the unpacked packages.
+pub(crate) fn root() -> Result<PathBuf, Error> {
     Ok(apt::cache()?.join("services"))
 }
 

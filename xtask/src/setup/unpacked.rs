@@ -14,7 +14,7 @@ pub(crate) fn consul() -> Result<(), Error> {
     if process::find("consul").is_some() {
         return Ok(());
     }
-    unpack("consul-1.8", &["consul"], Some("bullseye"), "usr/bin")
+    unpack("consul-1.8", &["consul"], Some("bullseye"), "usr/bin").map_err(|error| Error::NoConsul(Box::new(error)))
 }
 
 /// Unpacks firewalld. Installing it would start the service and firewall this machine.

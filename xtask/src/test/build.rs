@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -35,11 +36,16 @@ impl Build {
                 self.add(&built.join(name), name)?;
             }
         }
-        if needs.contains(&Need::WebPage) || needs.contains(&Need::Package) {
-            let page = web::build_into(self.directory.path())?;
-            if needs.contains(&Need::Package) {
-                self.add(&deb::build(self.directory.path(), &page, deb::Packing::Fast)?, PACKAGE)?;
-            }
+
+        // Building the page needs npm, so the package has an empty one unless a test looks at it.
+        let page = self.path("web");
+        if needs.contains(&Need::WebPage) {
+            web::build_into(self.directory.path())?;
+        } else {
+            fs::create_dir(&page).map_err(Error::file("create", &page))?;
+        }
+        if needs.contains(&Need::Package) {
+            self.add(&deb::build(self.directory.path(), &page, deb::Packing::Fast)?, PACKAGE)?;
         }
         Ok(())
     }
@@ -62,6 +68,9 @@ impl Build {
     }
 
     fn add(&self, source: &Path, name: &str) -> Result<(), Error> {
-        fs::copy(source, self.path(name)).map(drop).map_err(Error::file("copy", source))
+        let copy = self.path(name);
+        fs::copy(source, &copy).map_err(Error::file("copy", source))?;
+        // The tests also run the programs as other users, and an earlier build may have had a strict umask.
+        fs::set_permissions(&copy, fs::Permissions::from_mode(0o755)).map_err(Error::file("change the mode of", &copy))
     }
 }

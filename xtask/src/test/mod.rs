@@ -7,28 +7,29 @@ mod needs;
 mod output;
 mod partition;
 mod power_loss;
+mod prepare;
 mod runner;
 mod suite;
+mod summary;
 mod targets;
 mod tier;
 mod upgrade;
 
-use std::collections::BTreeSet;
 use std::thread;
 use std::time::Instant;
 
 pub(crate) use needs::Need;
 use output::Tally;
 use partition::Partition;
+use prepare::Preparation;
 use runner::Runner;
-use suite::{Kind, Suite, VmTests};
+use suite::{Suite, VmTests};
 use tier::{DEFAULT_SYSTEM_TESTS, Tier};
 
 use crate::error::Error;
-use crate::probe;
 use crate::progress::{self, phase};
 use crate::setup::cargo_tools::NEXTEST;
-use crate::setup::{self, packages};
+use crate::{lab, probe};
 
 /// The arguments of `cargo xtask test`.
 #[derive(clap::Args)]
@@ -83,12 +84,12 @@ impl Args {
     }
 
     /// Returns the suites as queues that run concurrently.
-    fn queues(&self) -> Result<Vec<Vec<Suite>>, Error> {
+    fn queues(&self, has_lab: bool) -> Result<Vec<Vec<Suite>>, Error> {
         if self.extended {
             return Ok(suite::extended(!self.skip_latest_runtimes));
         }
         let vm_tests = match self.vm_kernel.as_slice() {
-            [] if probe::full_kernel()? => VmTests::OnHost,
+            [] if !has_lab || probe::full_kernel()? => VmTests::OnHost,
             [] => VmTests::Quick,
             kernels => VmTests::All(kernels),
         };
@@ -104,76 +105,71 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if targets.is_empty() && !args.filters.is_empty() {
         return Err(no_tests());
     }
-    // Without filters, these needs are known before the tests are built.
-    let early = Need::of(DEFAULT_SYSTEM_TESTS.iter().copied().filter(|_| !args.is_filtered()));
-    let mut runner = build(&targets, args.selection(), &early)?;
+
+    // sudo asks for its password here, while the user is still watching.
+    let mut preparation = Preparation::default();
+    let has_lab = preparation.has_lab();
+    // This may call apt, so it must not run concurrently with the other installations.
+    let nextest = match NEXTEST.install() {
+        Ok(path) => path,
+        Err(error) => return run_without_nextest(args, error),
+    };
+
+    // Without filters, some needs are known before the tests are built.
+    let known_tests = if args.is_filtered() { &[] } else { DEFAULT_SYSTEM_TESTS };
+    let install = || {
+        for test in known_tests {
+            preparation.first_unmet(&Need::of([*test]));
+        }
+    };
+    let build = || phase("Building the tests", || Runner::new(nextest, &targets, args.selection()));
+    let mut runner = progress::join(install, build).1?;
     if !args.is_filtered() {
         check_named_tests(&runner)?;
     }
-    let mut queues = args.queues()?;
+
+    let mut queues = args.queues(has_lab)?;
     queues.push(vec![suite::lifecycle(args.extended)]);
     match args.partition {
         // Most extended suites are a single long test, or need a long preparation.
         Some(partition) if args.extended => queues = partition.keep_suites(queues),
         partition => runner.partition = partition,
     }
-    let mut queues = prepare(&runner, queues)?;
+    let mut queues = preparation.queues(&runner, queues)?;
     let last = queues.pop().unwrap_or_default();
-    Ok(run_queues(&runner, &queues, &last, started))
+    Ok(summary::print(&run_queues(&runner, &queues, &last, started), &preparation.left_out))
+}
+
+/// Runs the unit tests with Cargo, unless only nextest can make the selection. `error` says why it is missing.
+fn run_without_nextest(args: &Args, error: Error) -> Result<u8, Error> {
+    if args.filterset.is_some() || args.partition.is_some() || args.remaining || args.extended {
+        return Err(error);
+    }
+    let mut left_out = summary::LeftOut::default();
+    left_out.unlisted = Some(error.to_string());
+    Ok(summary::print(&runner::run_with_cargo(&args.filters)?, &left_out))
 }
 
 /// Runs the rolling upgrade test from `commit` to the working tree and returns the exit code.
 pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
     let started = Instant::now();
-    let runner = build(&["--test=system".to_owned()], Tier::Full.filter(), &BTreeSet::new())?;
-    Ok(run_queues(&runner, &prepare(&runner, vec![vec![suite::upgrade(commit)]])?, &[], started))
-}
-
-/// Builds the tests of `targets` while `needs` are being installed.
-fn build(targets: &[String], selection: String, needs: &BTreeSet<Need>) -> Result<Runner, Error> {
-    setup::require_root_on_debian("installs packages and creates network namespaces and virtual machines")?;
-    setup::require_namespaces()?;
-    packages::install(&[packages::BUILD, &[("ip", "iproute2")]])?;
-    // This may call apt, so it must not run concurrently with the other installations.
+    lab::require()?;
     let nextest = NEXTEST.install()?;
-    let install = || needs.iter().try_for_each(|need| need.install());
-    let (installed, runner) =
-        progress::join(install, || phase("Building the tests", || Runner::new(nextest, targets, selection)));
-    installed.and(runner)
+    let targets = ["--test=system".to_owned()];
+    let runner = phase("Building the tests", || Runner::new(nextest, &targets, Tier::Full.filter()))?;
+
+    let mut preparation = Preparation::default();
+    let queues = preparation.queues(&runner, vec![vec![suite::upgrade(commit)]])?;
+    Ok(summary::print(&run_queues(&runner, &queues, &[], started), &preparation.left_out))
 }
 
 /// Fails if a test that xtask selects by name was renamed, which would silently change where it runs.
 fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all(suite::SYSTEM_TESTS)?;
-    let named = DEFAULT_SYSTEM_TESTS.iter().chain(suite::BPF_TESTS);
+    let named = DEFAULT_SYSTEM_TESTS.iter().chain(suite::BPF_TESTS).chain(Need::prefixes());
     let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
     let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }
-}
-
-/// Drops the suites that have no selected test, and installs and builds what the others need.
-fn prepare(runner: &Runner, queues: Vec<Vec<Suite>>) -> Result<Vec<Vec<Suite>>, Error> {
-    let mut prepared = Vec::new();
-    let mut needs = BTreeSet::new();
-    for queue in queues {
-        let mut suites = Vec::new();
-        for suite in queue {
-            let tests = if matches!(suite.kind, Kind::Doctests) { None } else { Some(runner.list(&suite)?) };
-            needs.extend(tests.iter().flatten().flat_map(runner::Test::needs));
-            if tests.is_none_or(|tests| !tests.is_empty()) {
-                suites.push(suite.prepare()?);
-            }
-        }
-        prepared.push(suites);
-    }
-    if prepared.iter().all(Vec::is_empty) {
-        return Err(no_tests());
-    }
-    for need in &needs {
-        need.install()?;
-    }
-    phase("Building the products under test", || runner.build.provide(&needs))?;
-    Ok(prepared)
 }
 
 fn no_tests() -> Error {
@@ -181,7 +177,7 @@ fn no_tests() -> Error {
 }
 
 /// Runs the queues concurrently, and the suites of each queue in order. Then runs the `last` suites.
-fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: Instant) -> u8 {
+fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: Instant) -> Tally {
     let run_queue = |queue: &[Suite]| queue.iter().map(|suite| runner.run(suite)).collect::<Vec<_>>();
     let mut total = Tally::default();
     thread::scope(|scope| {
@@ -197,10 +193,5 @@ fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: I
         total.add(tally);
     }
     progress::print_durations(started.elapsed());
-    println!();
-    for line in &total.problems {
-        println!("{line}");
-    }
-    println!("{} passed, {} failed", total.passed, total.failed);
-    u8::from(total.failed > 0)
+    total
 }

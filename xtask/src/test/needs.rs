@@ -2,22 +2,30 @@
 
 use std::collections::BTreeSet;
 
+use super::suite::SYSTEM_TESTS;
 use crate::error::Error;
-use crate::rootfs;
 use crate::setup::{self, packages, services, unpacked};
+use crate::{lab, rootfs, web};
 
-/// Programs or build products that some system tests use.
+/// Privileges, programs or build products that system tests use, in the order in which they are provided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
-    /// Basic network tools and the stores. Every system test gets these.
+    /// Root, namespaces and apt. Every system test needs these.
+    Lab,
+    /// Basic network tools, etcd and Serf. Every system test gets these.
     Network,
+    /// User namespaces for users other than root.
+    UserNamespaces,
+    Consul,
     /// Trunkline's binaries.
     Binaries,
     /// Docker, containerd, Podman, and a Debian root file system with systemd.
     Runtimes,
-    /// The Debian package, and with it the web page.
+    /// Podman 4, which still has a CNI backend.
+    PodmanWithCni,
+    /// The Debian package.
     Package,
-    /// The web page.
+    /// The web page, and npm to build it.
     WebPage,
     Browser,
     /// Kea, ISC dhcpd and radvd.
@@ -84,7 +92,33 @@ const USERS: &[(Need, &[&str])] = &[
         ],
     ),
     (Need::Package, &["bystander::", "docs::", "kernel_reboot::", "lifecycle::", "package::"]),
-    (Need::WebPage, &["demo::web_", "web::"]),
+    (Need::WebPage, &["demo::web_", "docs::install_", "docs::readme_", "package::web_", "web::"]),
+    (Need::PodmanWithCni, &["cni::runtimes::podman_", "cni::runtimes::policy_", "cni::runtimes::runtimes_"]),
+    (
+        Need::Consul,
+        &[
+            "capture::remote::capture_works_with_consul_",
+            "consul",
+            "docker_overlay::article::",
+            "hosts::migration_to_consul_",
+            "idle_cost::idle_hosts_read_little_from_consul",
+            "overlay_document::consul_",
+            "platforms::nomad::",
+            "store_disasters::consul_",
+        ],
+    ),
+    (
+        Need::UserNamespaces,
+        &[
+            "matrix::rootless_",
+            "package::rootless_",
+            "promises::",
+            "rootless::",
+            "users::exec_ignores_",
+            "users::users_can_target_",
+            "vm::rootless::",
+        ],
+    ),
     (Need::Browser, &["web::page::"]),
     (Need::Router, &["dhcp::", "docs::real_programs::", "matrix::"]),
     (Need::Bgp, &["vm::route_export::"]),
@@ -111,33 +145,48 @@ impl Need {
     pub(crate) fn of<'a>(tests: impl IntoIterator<Item = &'a str>) -> BTreeSet<Self> {
         let of_test = |name: &'a str| {
             let users = USERS.iter().filter(move |(_, prefixes)| prefixes.iter().any(|start| name.starts_with(start)));
-            users.map(|(need, _)| *need).chain([Self::Network])
+            users.map(|(need, _)| *need).chain([Self::Lab, Self::Network])
         };
         tests.into_iter().flat_map(of_test).collect()
     }
 
     /// Returns every need.
     pub(crate) fn all() -> BTreeSet<Self> {
-        USERS.iter().map(|(need, _)| *need).chain([Self::Network]).collect()
+        USERS.iter().map(|(need, _)| *need).chain([Self::Lab, Self::Network]).collect()
+    }
+
+    /// Returns the prefixes by which tests are listed here. Each must match a test.
+    pub(super) fn prefixes() -> impl Iterator<Item = &'static &'static str> {
+        USERS.iter().flat_map(|(_, prefixes)| *prefixes)
+    }
+
+    /// Returns the nextest filterset of the tests that have this need.
+    pub(super) fn filter(self) -> String {
+        match USERS.iter().find(|(need, _)| *need == self) {
+            Some((_, prefixes)) => format!("{SYSTEM_TESTS} & test(/^({})/)", prefixes.join("|")),
+            None => SYSTEM_TESTS.to_owned(),
+        }
     }
 
     /// Installs the programs, unless they are present. [`super::build::Build`] provides the build products.
     pub(crate) fn install(self) -> Result<(), Error> {
         match self {
+            Self::Lab => lab::require().and_then(|()| packages::install(&[&[("ip", "iproute2")]])),
             Self::Network => {
                 packages::install(&[packages::TOUR, packages::OVERLAY_DEMO, packages::NETWORK_TESTS])?;
-                services::unpack(&[services::ETCD, services::SERF])?;
-                unpacked::consul()
+                services::unpack(&[services::BUSYBOX, services::ETCD, services::SERF])
             }
-            Self::Binaries => Ok(()),
+            Self::UserNamespaces => lab::require_user_namespaces(),
+            Self::Consul => unpacked::consul(),
+            Self::Binaries | Self::Package => Ok(()),
             Self::Runtimes => {
                 packages::install(&[packages::RUNTIME_TESTS])?;
                 services::unpack(&[services::RUNTIMES])?;
                 services::unpack(&[services::DOCKER_CLIENT])?;
-                unpacked::podman_with_cni()?;
                 rootfs::install().map(drop)
             }
-            Self::Package | Self::WebPage => packages::install(&[packages::WEB]),
+            Self::PodmanWithCni => unpacked::podman_with_cni(),
+            Self::WebPage => web::install_tools(),
             Self::Browser => packages::install(&[&[("chromium", "chromium")]]),
             Self::Router => services::unpack(&[services::ROUTER]),
             Self::Bgp => rootfs::install_bgp(),
@@ -168,7 +217,15 @@ mod tests {
     #[test]
     fn needs_follow_the_module_of_a_test() {
         assert_eq!(Need::of([]), BTreeSet::new());
-        assert_eq!(Need::of(["docker_calls::lifecycle", "run::docker::"]), [Need::Network].into());
-        assert_eq!(Need::of(["package::installs"]), [Need::Network, Need::Runtimes, Need::Package].into());
+        assert_eq!(Need::of(["docker_calls::lifecycle", "run::docker::"]), [Need::Lab, Need::Network].into());
+        assert_eq!(Need::of(["package::installs"]), [Need::Lab, Need::Network, Need::Runtimes, Need::Package].into());
+    }
+
+    #[test]
+    fn default_tier_needs_no_npm() {
+        let (_, with_npm) = USERS.iter().find(|(need, _)| *need == Need::WebPage).unwrap();
+        for default in crate::test::tier::DEFAULT_SYSTEM_TESTS {
+            assert!(!with_npm.iter().any(|test| test.starts_with(default) || default.starts_with(test)), "{default}");
+        }
     }
 }

@@ -14,9 +14,8 @@ use super::partition::Partition;
 use super::power_loss;
 use super::suite::{Kind, Suite};
 use crate::error::Error;
-use crate::setup::services;
 use crate::vm::{Job, boot_and_run};
-use crate::{cargo, process, progress, sudo};
+use crate::{cargo, lab, process, progress, sudo};
 
 /// The time limit for a whole virtual machine, in case its kernel hangs and nextest cannot time out a test.
 const VM_TIMEOUT_SECONDS: u64 = 5400;
@@ -108,15 +107,9 @@ impl Runner {
         let env = [seed, self.build.env(), suite.env.clone()].concat();
         let log = SuiteLog::new(&suite.name);
         let succeeded = progress::phase(&format!("Testing: {}", suite.name), || match &suite.kind {
-            Kind::Host(profile) => {
-                let command = self.run_command(profile, suite)?;
-                // nextest would create this directory as root.
-                let store = cargo::metadata()?.target_directory.join("nextest").join(profile);
-                fs::create_dir_all(&store).map_err(Error::file("create", &store))?;
-                run_logged(&mut sudo::elevate(process::command(&command[0]).args(&command[1..]).envs(env)), &log)
-            }
+            Kind::Host(profile) => run_logged(&mut self.host_command(profile, suite, env)?, &log),
             Kind::Vm(kernel) => {
-                let job = Job::new(kernel, cargo::root(), self.run_command("vm", suite)?);
+                let job = Job::new(kernel, cargo::root(), lab::wrap(self.run_command("vm", suite))?);
                 boot_and_run(&Job { env, timeout: Some(VM_TIMEOUT_SECONDS), ..job }, log.vm_output())
                     .map(|code| code == 0)
             }
@@ -161,9 +154,29 @@ impl Runner {
         Ok(tests)
     }
 
-    fn run_command(&self, profile: &str, suite: &Suite) -> Result<Vec<String>, Error> {
-        let arguments = self.suite_arguments("run", profile, suite);
-        services::wrap([vec![self.nextest.display().to_string()], arguments].concat())
+    /// Returns the command that runs a suite on this machine, as root only if it has system tests.
+    fn host_command(&self, profile: &str, suite: &Suite, env: Vec<(String, String)>) -> Result<Command, Error> {
+        // nextest would create this directory as root.
+        let store = cargo::metadata()?.target_directory.join("nextest").join(profile);
+        fs::create_dir_all(&store).map_err(Error::file("create", &store))?;
+
+        let has_system_tests = suite.needs.contains(&Need::Lab);
+        let mut words = self.run_command(profile, suite);
+        if has_system_tests {
+            // The image for Kubernetes is built from this machine's Debian mirror.
+            if !suite.needs.contains(&Need::Orchestrators) {
+                words = lab::offline(words);
+            }
+            words = lab::wrap(words)?;
+        }
+
+        let mut command = process::command(&words[0]);
+        command.args(&words[1..]).envs(env);
+        Ok(if has_system_tests { sudo::elevate(&command) } else { command })
+    }
+
+    fn run_command(&self, profile: &str, suite: &Suite) -> Vec<String> {
+        [vec![self.nextest.display().to_string()], self.suite_arguments("run", profile, suite)].concat()
     }
 
     fn suite_arguments(&self, subcommand: &str, profile: &str, suite: &Suite) -> Vec<String> {
@@ -183,6 +196,15 @@ impl Runner {
             format!("--filterset={filter}"),
         ]
     }
+}
+
+/// Runs the unit tests whose names contain any of `filters` with Cargo alone.
+pub(super) fn run_with_cargo(filters: &[String]) -> Result<Tally, Error> {
+    let mut command = cargo::command();
+    command.args(["test", "--locked", "--workspace", "--no-fail-fast", "--"]).args(filters);
+    let log = SuiteLog::new("cargo");
+    let succeeded = run_logged(&mut command, &log)?;
+    Ok(log.finish(succeeded))
 }
 
 /// Runs a command with its stdout and stderr sent to `log`. Returns whether it succeeded.

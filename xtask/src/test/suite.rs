@@ -1,10 +1,11 @@
 //! Decides which tests run where. The top-level module of a system test states what the test needs.
 
+use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
+use super::Need;
 use super::upgrade::{BASELINE, build_old_version};
 use crate::error::Error;
-use crate::setup::conda;
 use crate::vm::{self, KERNELS, OLDEST_KERNEL};
 use crate::{release, rootfs};
 
@@ -73,12 +74,22 @@ pub(super) struct Suite {
     pub(super) env: Vec<(String, String)>,
     /// Advice to print if the suite fails.
     pub(super) hint: Option<&'static str>,
+    /// What its selected tests need, once it is prepared.
+    pub(super) needs: BTreeSet<Need>,
     variant: Option<Variant>,
 }
 
 impl Suite {
     fn new(name: &str, kind: Kind, filter: &str) -> Self {
-        Self { name: name.to_owned(), kind, filter: filter.to_owned(), env: Vec::new(), hint: None, variant: None }
+        Self {
+            name: name.to_owned(),
+            kind,
+            filter: filter.to_owned(),
+            env: Vec::new(),
+            hint: None,
+            needs: BTreeSet::new(),
+            variant: None,
+        }
     }
 
     fn in_vm(kernel: &str, filter: &str) -> Self {
@@ -96,13 +107,20 @@ impl Suite {
         Self { hint: Some(hint), variant: Some(Variant::LatestRuntimes), ..self }
     }
 
-    /// Installs or builds what the suite as a whole needs.
-    pub(super) fn prepare(self) -> Result<Self, Error> {
-        match &self.kind {
-            Kind::Vm(kernel) => vm::install(kernel)?,
-            Kind::PowerLoss => vm::install(KERNELS[0])?,
-            Kind::Host(_) | Kind::Doctests => {}
+    /// Installs the virtual machine or the runtimes that the suite as a whole needs.
+    pub(super) fn install(&self) -> Result<(), Error> {
+        if matches!(self.variant, Some(Variant::LatestRuntimes)) {
+            rootfs::newest()?;
         }
+        match &self.kind {
+            Kind::Vm(kernel) => vm::install(kernel),
+            Kind::PowerLoss => vm::install(KERNELS[0]),
+            Kind::Host(_) | Kind::Doctests => Ok(()),
+        }
+    }
+
+    /// Builds the suite's other software if it has any, and passes its path to the tests.
+    pub(super) fn with_variant(self) -> Result<Self, Error> {
         let (name, path) = match &self.variant {
             Some(Variant::LatestRuntimes) => ("TRUNKLINE_LAB_RUNTIMES", rootfs::newest()?),
             Some(Variant::OlderVersion(commit)) => ("TRUNKLINE_OLDER_BIN", build_old_version(commit)?),
@@ -148,11 +166,6 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
 
 /// Returns a short suite for the oldest kernel series, and one for the newest.
 fn bpf_on_other_kernels() -> Vec<Suite> {
-    if !cfg!(target_arch = "x86_64") {
-        eprintln!("warning: the BPF program is tested on other kernels only on x86-64");
-        return Vec::new();
-    }
-
     let filter = format!("test(/^({})/)", BPF_TESTS.join("|"));
     vec![Suite::in_vm(OLDEST_KERNEL, &filter), Suite::in_vm(KERNELS[1], &filter)]
 }
@@ -195,11 +208,7 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
         runtimes.extend([latest, differential("differential, latest")].map(Suite::with_latest_runtimes));
     }
     // Nomad and Kubernetes give up on slow nodes, so they run last, when the random tests have finished.
-    if conda::is_supported() {
-        runtimes.push(Suite::new("platforms", Kind::Host("default"), PLATFORMS))
-    } else {
-        eprintln!("warning: the Nomad and Kubernetes tests run only on x86-64")
-    }
+    runtimes.push(Suite::new("platforms", Kind::Host("default"), PLATFORMS));
     queues.push(runtimes);
     queues
 }

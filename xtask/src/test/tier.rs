@@ -4,8 +4,10 @@ use super::suite::SYSTEM_TESTS;
 
 /// The system tests of the default tier, as prefixes of their names. Each must match a test.
 ///
-/// They cover every driver, runtime and store, one test of each feature, and a reboot.
+/// They cover every driver, runtime and store, one test of each feature, and a reboot. None may need npm.
 pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
+    // The test hosts themselves.
+    "baseline::",
     // The kernel and store crates.
     "fake::",
     "port_filter::",
@@ -45,6 +47,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "egress::published_ports_",
     "encryption::datapath::cleartext_",
     "enforcement::bypasses::",
+    "expose::only_published_ports_",
     "hosts::each_host_reaches_",
     "listings::common_commands_",
     "mdns::avahi_and_resolved_",

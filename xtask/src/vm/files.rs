@@ -11,8 +11,7 @@ use super::cpio::Archive;
 use super::kernel::Kernel;
 use crate::error::Error;
 use crate::process;
-
-const BUSYBOX: &str = "/bin/busybox";
+use crate::setup::services;
 
 /// The modules that the guest needs to mount its root, in load order.
 const EARLY_MODULES: [&str; 4] = ["virtio_pci", "virtio_console", "virtiofs", "overlay"];
@@ -78,12 +77,6 @@ impl Drop for RunDir {
     }
 }
 
-/// Returns whether a statically linked BusyBox is installed. `ldd` fails on static binaries.
-pub(super) fn busybox_is_static() -> bool {
-    let ldd = |file| process::command("ldd").arg(file).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    Path::new(BUSYBOX).exists() && ldd(BUSYBOX).is_ok_and(|status| !status.success())
-}
-
 /// Builds an initramfs with BusyBox, the early modules and their dependencies, and the init script.
 pub(super) fn initramfs(kernel: &Kernel) -> Result<Vec<u8>, Error> {
     let mut archive = Archive::new();
@@ -101,7 +94,7 @@ pub(super) fn initramfs(kernel: &Kernel) -> Result<Vec<u8>, Error> {
         }
     }
     archive.file("modules/list", names.as_bytes());
-    archive.file("bin/busybox", &read(Path::new(BUSYBOX))?);
+    archive.file("bin/busybox", &read(&services::busybox()?)?);
     archive.file("init", include_bytes!("init.sh"));
     Ok(archive.finish())
 }

@@ -18,7 +18,7 @@ pub(crate) use guest::Output;
 pub(crate) use qemu::steady_cpu;
 
 use crate::error::Error;
-use crate::{apt, probe, process, setup, sudo};
+use crate::{apt, lab, probe, process, setup, sudo};
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
@@ -131,7 +131,7 @@ impl Job {
 /// Runs the requested command in a virtual machine and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
-    let mut job = Job::new(&args.kernel, &directory, setup::services::wrap(args.command.clone())?);
+    let mut job = Job::new(&args.kernel, &directory, lab::wrap(args.command.clone())?);
     for dir in &args.rw {
         if !dir.is_dir() {
             return Err(Error::Usage(format!("--rw {}: no such directory", dir.display())));
@@ -155,7 +155,7 @@ pub(crate) fn run_on_suitable_kernel(
     variables: &[(&str, PathBuf)],
     needs_full_kernel: bool,
 ) -> Result<u8, Error> {
-    let command = setup::services::wrap(command)?;
+    let command = lab::wrap(command)?;
     let env = variables.iter().map(|(name, path)| ((*name).to_owned(), path.display().to_string()));
     if !needs_full_kernel || probe::full_kernel()? {
         let mut command = sudo::elevate(process::command(&command[0]).args(&command[1..]).envs(env));
@@ -215,8 +215,6 @@ fn install_programs() -> Result<(), Error> {
         // virtiofsd is part of QEMU in Debian 12 and a separate package since Debian 13.
         missing.push(if apt::exists("virtiofsd") { "virtiofsd" } else { "qemu-system-common" });
     }
-    if !files::busybox_is_static() {
-        missing.push("busybox-static");
-    }
+    setup::services::busybox()?;
     apt::install(&missing)
 }

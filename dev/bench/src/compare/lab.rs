@@ -44,9 +44,7 @@ impl Lab {
 
         let dns = start(&router, "192.168.56.100,192.168.56.199")?;
         let directory = TempDir::with_prefix("trunkline-bench-").map_err(Error::io("create a temporary directory"))?;
-        let lab = Self { _dns: dns, router, directory };
-        lab.write("resolv.conf", "nameserver 192.168.56.1\n")?;
-        Ok(lab)
+        Ok(Self { _dns: dns, router, directory })
     }
 
     /// Adds a host whose `eth0` has the [`address`] that ends with `last`.
@@ -57,20 +55,8 @@ impl Lab {
 
         host.add_address("eth0", &format!("{}/24", address(last)))?;
         host.add_route("0.0.0.0/0", "192.168.56.1")?;
-        self.set_resolver(&host, Path::new("/"))?;
+        host.configure("resolv.conf", "nameserver 192.168.56.1")?;
         Ok(host)
-    }
-
-    /// Makes the router the DNS server of a root file system on `host`.
-    pub(super) fn set_resolver(&self, host: &Host, root: &Path) -> Result<(), Error> {
-        // With systemd-resolved, the file is a link into /run, which starts empty on a test host.
-        let script =
-            r#"file=$(realpath -m "$1"); [ -e "$file" ] || install -D "$0" "$file"; mount --bind "$0" "$file""#;
-        host.run(
-            "sh",
-            [Path::new("-ec"), Path::new(script), &self.path("resolv.conf"), &root.join("etc/resolv.conf")],
-        )?;
-        Ok(())
     }
 
     /// Returns the path of a temporary file that all hosts can use.

@@ -1,6 +1,6 @@
 //! Compares Trunkline with Podman's own macvlan driver, DNS server and rootless networking.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use testkit::{DnsServer, Podman, Sandbox, TestDaemon};
 
@@ -21,10 +21,6 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
     let host = lab.host(11)?;
     let daemon = TestDaemon::start(&host)?;
     let podman = Podman::start(&daemon, &plugin(&daemon))?;
-    // Podman has its own /etc, and mounts a new one on the host.
-    for root in [Path::new("/"), podman.root()] {
-        lab.set_resolver(&host, root)?;
-    }
     let _dns = DnsServer::start(&daemon, &[])?;
 
     let drivers = ["trunkline-macvlan", "macvlan"];
@@ -82,7 +78,7 @@ pub(super) fn measure_rootless(lab: &Lab, progress: &Progress, rounds: u16) -> R
 
     let config = lab.write("trunkline.toml", r#"rootless = [{ network = "lan", users = ["alice"] }]"#)?;
     let daemon = TestDaemon::start_with(&host, &["--config", &config])?;
-    let podman = Podman::start_rootless(&daemon, &plugin(&daemon), &lab.path("resolv.conf"))?;
+    let podman = Podman::start_rootless(&daemon, &plugin(&daemon))?;
     daemon.ok(format!("network create {LAN} lan").split(' '))?;
     podman.ok("network create -d trunkline-macvlan -o network=lan lan")?;
 

@@ -60,7 +60,7 @@ impl Agent {
                 &handler,
             ],
         );
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child = host.spawn(command)?;
         let output =
             child.stdout.take().ok_or_else(|| io("read the agent's log")(std::io::ErrorKind::BrokenPipe.into()))?;

@@ -31,7 +31,6 @@ const PROGRAMS: &[(&str, &str)] = &[
 ];
 
 pub(super) fn overlay() -> Result<u8, Error> {
-    testkit::become_root_in_user_namespace()?;
     if let Some(line) = super::prerequisites::programs_missing(PROGRAMS) {
         crate::print_error(&line);
         return Ok(1);

@@ -1,7 +1,7 @@
 //! Checks that the fake kernel matches the real one for macvlan, bridge, veth and VXLAN links. Requires root.
 
 use model::{MacAddr, MacvlanMode};
-use plan::{Link, LinkKind, LinkNameSpec, Op, Port, Route, Vxlan};
+use plan::{Link, LinkKind, LinkNameSpec, Op, Port, Route, Sysctl, SysctlFamily, Vxlan};
 
 use crate::fixture::parity::{Step, Target, compare, peer_in};
 use crate::fixture::{attachment, link};
@@ -106,6 +106,7 @@ fn fake_matches_kernel_for_addresses_and_routes() {
         Op::DelAddress("fd00::2/64".parse().unwrap()),
         Op::SetMtu(1400),
         Op::SetMtu(9000),
+        Op::SetSysctl(Sysctl { family: SysctlFamily::Ipv4, key: "promote_secondaries".into(), value: "0".into() }),
         address("10.0.0.3/24"),
         address("10.0.0.4/24"),
         Op::DelAddress("10.0.0.3/24".parse().unwrap()),

@@ -97,7 +97,7 @@ fn watched_sandboxes_are_found_by_mount_or_process() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("of a file");
         let mounted = kernel.create_namespace(&path, true).unwrap();
-        let mut process = std::process::Command::new("unshare").args(["--net", "sleep", "600"]).spawn().unwrap();
+        let mut process = testkit::command("unshare").args(["--net", "sleep", "600"]).spawn().unwrap();
         let at = format!("/proc/{}/ns/net", process.id());
         let host = kernel.namespace(Path::new("/proc/thread-self/ns/net")).unwrap();
         let local = kernel.namespace(Path::new("/proc/self/ns/net")).unwrap();
@@ -664,7 +664,7 @@ fn sandbox_operations_leak_no_descriptors() {
         return with_host(check_descriptor_leaks);
     }
     let executable = std::env::current_exe().unwrap();
-    let status = std::process::Command::new(executable)
+    let status = testkit::command(executable)
         .args(["--exact", "rtnl::sandbox_operations_leak_no_descriptors", "--nocapture"])
         .env(CHILD, "1")
         .status()

@@ -169,7 +169,7 @@ fn invalid_network_commands_change_nothing() {
 fn invalid_endpoint_commands_change_nothing() {
     assert_state_unchanged(|fixture, attached| {
         let fresh = Host::new("fresh").unwrap();
-        let mut ended = std::process::Command::new("true").spawn().unwrap();
+        let mut ended = testkit::command("true").spawn().unwrap();
         ended.wait().unwrap();
         let dead = ended.id().to_string();
         let daemon = fixture.daemon.pid().unwrap();

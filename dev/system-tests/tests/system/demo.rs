@@ -17,6 +17,7 @@ fn overlay_demo_succeeds() {
 fn web_demo_serves_a_live_cluster_and_cleans_up() {
     let desktop = Host::new("desktop").unwrap();
     let mut command = desktop.command(crate::fixtures::bin_dir().join("trunkline-demo").to_str().unwrap(), ["web"]);
+    command.envs(["TRUNKLINE_BIN", "TRUNKLINE_WEB_DIR"].map(|name| (name, std::env::var_os(name).unwrap())));
     command.stdout(Stdio::piped());
     let mut demo = desktop.spawn(command).unwrap();
     let lines = BufReader::new(demo.stdout.take().unwrap()).lines().map(Result::unwrap);

@@ -184,8 +184,8 @@ fn host_access_follows_renumbering_and_is_repaired() {
     let web = fixture.attach("lan", "");
     let assert_paths = |own: &str, container: &str| {
         until!(host.output("ping", ["-c1", "-W1", container]).unwrap().success());
-        for rp_filter in ["0", "1", "2"] {
-            host.sysctl("net/ipv4/conf/all/rp_filter", rp_filter).unwrap();
+        for rp_filter in 0..=2 {
+            host.set_rp_filter(rp_filter).unwrap();
             ip(&web, "neigh flush all");
             ip(&router, "neigh flush all");
             ping(&router, own);

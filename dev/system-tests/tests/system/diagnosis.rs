@@ -3,7 +3,6 @@
 use testkit::{DnsServer, Host, until};
 
 use crate::background_checks::{await_findings, await_raised, finding_events};
-use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::docker::{self, DockerHost};
 use crate::fixtures::host::ip;
 use crate::fixtures::setup::{self, Setup};
@@ -56,6 +55,8 @@ fn dead_router_is_one_finding_in_every_view_before_anyone_checks() {
 #[test]
 fn only_broken_traffic_is_a_fault() {
     let (host, router) = routed_lan();
+    // This LAN has no DNS server, so the host uses one behind its router.
+    host.configure("resolv.conf", "nameserver 198.51.100.53").unwrap();
     let node = DockerHost::start(&host);
     node.docker(&format!("{CREATE} {LAN} -o host_access=true lan"));
     node.docker("network create -d trunkline-overlay --ipam-driver trunkline idle");
@@ -101,7 +102,6 @@ fn only_broken_traffic_is_a_fault() {
 fn every_service_is_tested_and_the_printed_fix_works() {
     let (host, router) = setup::home();
     let _server = setup::dhcp_server(&router, "192.168.1");
-    set_resolv_conf(&host, "nameserver 192.168.1.1");
     let node = DockerHost::start(&host);
     let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
     assert_eq!(Setup::new().report(&node.daemon, "")["test"]["service"]["runtime"], "docker");
@@ -131,7 +131,7 @@ fn every_service_is_tested_and_the_printed_fix_works() {
 #[test]
 fn dead_resolver_of_the_host_is_a_warning_unless_the_host_is_offline() {
     let (host, _router) = routed_lan();
-    set_resolv_conf(&host, "nameserver 203.0.113.53");
+    host.configure("resolv.conf", "nameserver 203.0.113.53").unwrap();
     let node = DockerHost::start(&host);
     node.docker(&format!("{CREATE} {LAN} lan"));
     node.start_container("--net lan", "web");

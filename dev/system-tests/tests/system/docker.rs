@@ -314,11 +314,8 @@ fn bound_network_can_overlap_host_subnet() {
     for address in ["192.168.1.250/24", "fd00:1::250/64"] {
         host.add_address("eth0", address).unwrap();
     }
-    let file = std::env::temp_dir().join(format!("trunkline-{}-resolv.conf", std::process::id()));
-    std::fs::write(&file, "nameserver 192.168.1.254\nnameserver fd00:1::254\n").unwrap();
-    host.run("mount", ["--bind", &file.display().to_string(), "/etc/resolv.conf"]).unwrap();
+    host.configure("resolv.conf", "nameserver 192.168.1.254\nnameserver fd00:1::254").unwrap();
     let node = DockerHost::start(&host);
-    std::fs::remove_file(&file).unwrap();
     node.ok(
         "network create -d macvlan --subnet 192.168.1.0/24 --gateway 192.168.1.254 --subnet fd00:1::/64 --gateway \
          fd00:1::254 -o parent=eth0 lan",

@@ -1,7 +1,6 @@
 //! Tests the expiry of a lazy overlay's peer entries against the real kernel.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,7 +62,7 @@ impl Drop for Member {
 }
 
 fn ping(member: &Member, sandbox: &Path, to: &str, seconds: u32) -> Ping {
-    let mut command = Command::new("nsenter");
+    let mut command = testkit::command("nsenter");
     command.arg(format!("--net={}", sandbox.display())).arg("ping").args(Ping::arguments(to, seconds));
     Ping::start_command(&member.host, command).unwrap()
 }

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use testkit::{Host, until};
+use testkit::{Host, Process, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::encrypted::FLAGS;
-use crate::fixtures::testbed::{Process, connects};
+use crate::fixtures::testbed::connects;
 
 pub(crate) const FLOATING: [&str; 2] = ["10.9.0.100", "fd09::100"];
 const OPTION: &str = "-o floating_ips=10.9.0.100,fd09::100";
@@ -61,7 +61,7 @@ impl Keepalived {
         let path = |name| directory.path().join(name).display().to_string();
         std::fs::write(path("conf"), (1..).zip(FLOATING).map(instance).collect::<String>()).unwrap();
         let arguments = format!("-n --vrrp -f {} -p {} -r {}", path("conf"), path("main.pid"), path("vrrp.pid"));
-        let process = Process::spawn(container, container.command("keepalived", arguments.split(' ')));
+        let process = Process::spawn(container, container.command("keepalived", arguments.split(' '))).unwrap();
         Self { _process: process, _directory: directory }
     }
 }

@@ -52,7 +52,7 @@ fn has_leftovers(host: &Host) -> bool {
 /// Starts two hosts with strict reverse path filtering. Hosts take addresses below .128, and containers choose theirs.
 fn start<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>, options: &str) -> Cluster<'h> {
     for host in &underlay.hosts {
-        host.sysctl("net/ipv4/conf/all/rp_filter", "1").unwrap();
+        host.set_rp_filter(1).unwrap();
     }
     let cluster = Cluster::start_with(underlay, etcd, |_| format!("{FLAGS} --metrics 0.0.0.0:9555"));
     let ranges = "--ip-range 10.9.0.0/25 --ip-range 10.9.1.0/25 --ip-range fd00:9::/120";

@@ -305,7 +305,7 @@ fn daemon_rejects_invalid_settings() {
         ("--store zookeeper://h:1", vec!["setting store in the command line", "etcd://HOST:PORT"]),
         ("--store etcd://me:secret@192.168.56.5", vec!["--store-password-file"]),
         ("--store etcd://192.168.56.5 --store-ca /no/ca.pem", vec!["setting store_ca", "/no/ca.pem", "No such file"]),
-        ("--store etcd://192.168.56.5 --store-ca /etc/hostname", vec!["/etc/hostname"]),
+        ("--store etcd://192.168.56.5 --store-ca /etc/hosts", vec!["/etc/hosts"]),
         ("--store etcd://192.168.56.5 --advertise eth7", vec!["setting advertise", "eth7 not found"]),
         ("--store etcd://192.168.56.5 --advertise lo", vec!["setting advertise", "lo has no routable"]),
         ("--store etcd://192.168.56.5 --advertise 192.168.56.99", vec!["not assigned to this host"]),
@@ -356,7 +356,7 @@ fn user_who_takes_its_ports_does_not_keep_the_daemon_down() {
     until!(gossips_with(&cluster.daemons[0], "192.168.56.12"));
     until!(cluster.cli(0, "check --peers").success());
     assert!(!cluster.ok(0, "check").contains("gossip"));
-    until!(host.output("curl", ["-sf", "--noproxy", "*", "http://127.0.0.1:9555/metrics"]).unwrap().success());
+    until!(host.output("curl", ["-sf", "http://127.0.0.1:9555/metrics"]).unwrap().success());
 }
 
 #[test]

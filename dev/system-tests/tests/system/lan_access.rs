@@ -158,7 +158,6 @@ fn lan_device_cannot_pose_as_the_host_through_another_interface() {
     let network = format!("{STATIC} -o floating_ips=192.168.1.200");
     with_network((&network, KINDS[0].1), |Lab { host, router, container, link, .. }| {
         host.forward().unwrap();
-        host.run("sysctl", ["-w", "net.ipv4.conf.all.rp_filter=2"]).unwrap();
         host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
         // This stands for a second NIC on the LAN, such as Wi-Fi.
         ip(host, "link add second0 link eth0 up type macvlan mode bridge");

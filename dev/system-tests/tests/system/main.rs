@@ -10,6 +10,7 @@ mod artifacts;
 mod background_checks;
 mod bad_input;
 mod bandwidth;
+mod baseline;
 mod bystander;
 mod capture;
 mod chaos;

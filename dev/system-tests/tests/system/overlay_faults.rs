@@ -2,7 +2,6 @@
 //!
 //! A background ping checks that unaffected traffic loses no packets. Afterward, each host must converge on the store.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -272,7 +271,7 @@ fn damaged_links_are_repaired_without_an_audit() {
 
     let overlay = Sandbox::open(&engine.network("net").unwrap().netns.unwrap()).unwrap();
     let inside = |line: &str| {
-        let output = overlay.enter(|| Command::new("sh").args(["-c", line]).output().unwrap()).unwrap();
+        let output = overlay.enter(|| testkit::command("sh").args(["-c", line]).output().unwrap()).unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };

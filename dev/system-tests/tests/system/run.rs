@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::Value;
@@ -44,7 +44,7 @@ fn status(fixture: &TestHost, name: &str) -> Value {
 }
 
 fn kill(pid: &Value, signal: &str) {
-    assert!(Command::new("kill").args([signal, &pid.to_string()]).status().unwrap().success());
+    assert!(testkit::command("kill").args([signal, &pid.to_string()]).status().unwrap().success());
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn run_sets_environment_directory_and_dns() {
     let output = run(&fixture, &[&args[..], &[script]].concat());
     // Descriptor 3 is the directory that `ls` is reading.
     assert_eq!(output.stdout.trim_end(), "b=c\n/usr\nnameserver 192.0.2.53\n0 1 2 3", "{output}");
-    assert!(!std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default().contains("192.0.2.53"));
+    assert!(!host.run("cat", ["/etc/resolv.conf"]).unwrap().stdout.contains("192.0.2.53"));
     let left: Vec<_> = std::fs::read_dir(fixture.daemon.run_dir().join("resolv")).unwrap().collect();
     assert!(left.is_empty(), "{left:?}");
 }
@@ -112,10 +112,10 @@ fn resolv_conf_bypasses_host_stub_resolver() {
     let fixture = with_network(&host);
     let servers = |real: &str| {
         let line = format!(
-            "unshare -m sh -ec 'mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/resolve
-             echo nameserver 127.0.0.53 > /run/stub; mount --bind /run/stub /etc/resolv.conf
+            "set -e; mkdir -p /run/systemd/resolve
+             echo nameserver 127.0.0.53 > /etc/resolv.conf
              echo nameserver {real} > /run/systemd/resolve/resolv.conf
-             trunkline run --rm --net mcv cat /etc/resolv.conf'"
+             trunkline run --rm --net mcv cat /etc/resolv.conf"
         );
         fixture.daemon.shell(&line).unwrap().stdout
     };
@@ -129,12 +129,12 @@ fn resolv_conf_survives_replacement_on_host() {
     let (_switch, host) = host();
     let fixture = with_network(&host);
     fixture.create("--subnet 10.7.0.0/24 -o parent=eth0 -o dns=true named");
-    let line = "unshare -m sh -ec 'mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/resolve; cp -a /etc /run/etc
+    let line = "set -e; mkdir -p /run/systemd/resolve
         printf \"nameserver 127.0.0.53\\nsearch corp.example\\n\" > /run/stub
-        ln -sf /run/stub /run/etc/resolv.conf; mount --bind /run/etc /etc
+        ln -sf /run/stub /etc/resolv.conf
         printf \"nameserver 192.0.2.53\\nsearch corp.example\\n\" > /run/systemd/resolve/resolv.conf
         trunkline run --rm --net named sh -ec \"cat /etc/resolv.conf
-            echo nameserver 127.0.0.54 > /run/new; mv /run/new /run/stub; cat /etc/resolv.conf\"'";
+            echo nameserver 127.0.0.54 > /run/new; mv /run/new /run/stub; cat /etc/resolv.conf\"";
     let expected = "nameserver 169.254.53.53\nsearch dns.trunkline corp.example\n";
     assert_eq!(fixture.daemon.shell(line).unwrap().stdout, expected.repeat(2));
 }
@@ -223,9 +223,9 @@ fn exit_detaches_network_from_surviving_children() {
     assert!(output.success(), "{output}");
     until!(status(&fixture, "web")["state"] == "exited");
     let pid = fixture.ok("logs web");
-    let links = Command::new("nsenter").args(["-t", &pid, "-n", "ls", "/sys/class/net"]).output().unwrap();
+    let links = testkit::command("nsenter").args(["-t", &pid, "-n", "ls", "/sys/class/net"]).output().unwrap();
     assert!(links.status.success(), "the background child must still be running");
-    let output = Command::new("nsenter").args(["-t", &pid, "-n", "ip", "-o", "link"]).output().unwrap();
+    let output = testkit::command("nsenter").args(["-t", &pid, "-n", "ip", "-o", "link"]).output().unwrap();
     let links = String::from_utf8(output.stdout).unwrap();
     assert!(links.contains("lo:"), "{links}");
     assert!(!links.contains("eth0"), "{links}");

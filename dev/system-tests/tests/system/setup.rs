@@ -5,7 +5,6 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use testkit::{DnsServer, Podman, TestDaemon, until};
 
-use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
@@ -23,8 +22,6 @@ fn docker_networks(node: &DockerHost<'_>) -> String {
 #[test]
 fn docker_network_works_and_survives_repeats_and_a_prune() {
     let lan = DualStackLan::new();
-    let resolv_conf = "echo nameserver 192.168.1.1 >/run/resolv.conf && mount --bind /run/resolv.conf /etc/resolv.conf";
-    lan.host.run("sh", ["-c", resolv_conf]).unwrap();
     let node = DockerHost::start(&lan.host);
     let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
     let setup = Setup::new();
@@ -147,7 +144,43 @@ fn existing_docker_networks_are_never_changed() {
 }
 
 #[test]
-fn podman_shares_the_network_and_its_failure_undoes_dockers() {
+fn one_unusable_runtime_does_not_stop_the_other() {
+    let (host, router) = home();
+    let _server = dhcp_server(&router, "192.168.1");
+    let node = DockerHost::start(&host);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+    let podman = Podman::start(&node.daemon, &bin_dir().join("trunkline-netavark")).unwrap();
+    let setup = Setup::new();
+    let break_podman = |step: &str| {
+        setup.install_podman(&podman, &format!(r#"case "$*" in "{step}"*) echo "disk full" >&2; exit 125; esac"#));
+    };
+    let assert_only = |runtime: &str, warning: &str| {
+        let report = setup.report(&node.daemon, "");
+        assert_eq!(report["runtimes"].as_array().unwrap().len(), 1, "{report}");
+        assert_eq!(report["runtimes"][0]["runtime"], runtime, "{report}");
+        assert_eq!(report["test"]["service"]["runtime"], runtime, "{report}");
+        assert!(report["warnings"].to_string().contains(warning), "{report}");
+    };
+
+    for step in ["network create", "network ls", "info", "run"] {
+        break_podman(step);
+        assert_only("docker", "disk full");
+        assert_eq!(podman.ok("network ls -q").unwrap(), "podman", "{step}");
+    }
+
+    // Docker can now create networks, but no containers.
+    node.docker("network rm lan");
+    let networks = docker_networks(&node);
+    host.run("sh", ["-c", "mount --bind /bin/false $(command -v runc)"]).unwrap();
+    let error = setup.assert_fails(&node.daemon, "", "disk full");
+    assert!(error.contains("Docker"), "{error}");
+    setup.install_podman(&podman, "");
+    assert_only("podman", "Docker");
+    assert_eq!(docker_networks(&node), networks);
+}
+
+#[test]
+fn podman_shares_the_network_and_a_signal_undoes_both() {
     let (host, router) = home();
     let _server = dhcp_server(&router, "192.168.1");
     let node = DockerHost::start(&host);
@@ -155,10 +188,6 @@ fn podman_shares_the_network_and_its_failure_undoes_dockers() {
     let setup = Setup::new();
 
     let networks = docker_networks(&node);
-    setup.install_podman(&podman, r#"[ "$2" != create ] || { echo "disk full" >&2; exit 125; }"#);
-    setup.assert_fails(&node.daemon, "", "disk full");
-    assert_eq!(docker_networks(&node), networks);
-
     // The signal arrives during the last step.
     setup.install_podman(&podman, r#"[ "$2" != create ] || kill -INT $PPID"#);
     let before = state(&node.daemon);
@@ -214,7 +243,7 @@ fn hosts_that_both_ran_it_form_a_cluster_without_stopping_a_container() {
     let _server = dhcp_server(&underlay.store, "192.168.56");
     for host in &underlay.hosts {
         host.add_route("0.0.0.0/0", "192.168.56.5").unwrap();
-        set_resolv_conf(host, "nameserver 192.168.56.5");
+        host.configure("resolv.conf", "nameserver 192.168.56.5").unwrap();
     }
     let first = TestDaemon::start_with(&underlay.hosts[0], &["--host-name", "h0"]).unwrap();
     let node = DockerHost::start_with(&underlay.hosts[1], &["--host-name", "h1"]);

@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -494,8 +494,12 @@ fn metrics_connections_cannot_exhaust_descriptors() {
 fn idle_connections_time_out() {
     let (_switch, host, _) = lan();
     let fixture = setup(&host);
-    let mut holder =
-        Command::new("perl").args(["-e", HOLD]).arg(fixture.daemon.socket()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut holder = testkit::command("perl")
+        .args(["-e", HOLD])
+        .arg(fixture.daemon.socket())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut line = String::new();
     BufReader::new(holder.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let output = fixture.daemon.shell("timeout 100 trunkline status").unwrap();

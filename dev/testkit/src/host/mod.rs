@@ -23,7 +23,8 @@ use crate::{Error, Listener, Output, Port, Switch, SwitchPort, command};
 
 /// A simulated host with its own network and mount namespaces.
 ///
-/// Loopback is up. IPv6 duplicate address detection and router advertisements are disabled.
+/// It has its own hostname, /etc and state directories, and inherits no setting from this machine. Its DNS server is
+/// 192.168.1.1. Loopback is up. IPv6 duplicate address detection and router advertisements are disabled.
 pub struct Host {
     name: String,
     namespace: Sandbox,
@@ -86,13 +87,9 @@ impl Host {
 
     /// Builds a command that runs on this host. It must be spawned before the host is dropped.
     pub fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
-        let mut command = Command::new(program);
+        let mut command = crate::command(program);
         command.args(arguments);
-        // The user's proxy is not reachable from a test network.
-        for variable in ["http_proxy", "https_proxy", "all_proxy"] {
-            command.env_remove(variable).env_remove(variable.to_uppercase());
-        }
-        command::set_namespaces(&mut command, &self.namespace, &self.mounts);
+        command::set_namespaces(&mut command, &self.namespace, &self.mounts, self.name.clone());
         command
     }
 
@@ -209,6 +206,17 @@ impl Host {
         // The kernel resolves /proc/sys/net by the namespace of the thread that opens it.
         self.enter(|| fs::write(format!("/proc/sys/{key}"), value))?
             .map_err(Error::io(format!("set {key} to {value} on {}", self.name)))
+    }
+
+    /// Sets `rp_filter` like [`Sandbox::set_rp_filter`].
+    pub fn set_rp_filter(&self, mode: u8) -> Result<(), Error> {
+        self.namespace.set_rp_filter(mode)
+    }
+
+    /// Replaces a file in the host's own /etc with the lines of `text`. It uses rename(2), as DHCP clients do.
+    pub fn configure(&self, file: &str, text: &str) -> Result<(), Error> {
+        let script = r#"printf '%s\n' "$1" >"/etc/$0.new"; mv "/etc/$0.new" "/etc/$0""#;
+        self.run("sh", ["-ec", script, file, text]).map(drop)
     }
 
     /// Returns the names of all interfaces, except those that loading the ipip or GRE module adds to every namespace.

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -80,7 +79,7 @@ impl TestCa {
     }
 
     fn openssl(&self, arguments: &[&str]) -> Result<(), Error> {
-        let mut openssl = Command::new("openssl");
+        let mut openssl = crate::command("openssl");
         openssl.args(arguments);
         let output = command::run("the local host", openssl)?;
         if output.success() {

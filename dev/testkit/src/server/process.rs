@@ -13,12 +13,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::ServerLocation;
+use crate::error::log_tail;
 use crate::{Error, Output, command};
 
 /// The time limit for startup and retries. It is generous because it only guards against hangs.
 const DEADLINE: Duration = Duration::from_secs(120);
-/// The number of log lines to include in an error.
-const LOG_TAIL_LINES: usize = 8;
 
 /// The process and data directory of a [`StoreServer`](super::StoreServer). The process is killed on drop or when this
 /// process exits.
@@ -113,7 +112,7 @@ impl<'h> Server<'h> {
         match self.site.host {
             Some(host) => host.command(&program.to_string_lossy(), arguments),
             None => {
-                let mut command = Command::new(program);
+                let mut command = crate::command(program);
                 command.args(arguments);
                 command
             }
@@ -158,9 +157,7 @@ impl<'h> Server<'h> {
     }
 
     fn tail(&self) -> String {
-        let log = self.log();
-        let lines: Vec<_> = log.lines().rev().take(LOG_TAIL_LINES).collect();
-        lines.into_iter().rev().collect::<Vec<_>>().join("; ")
+        log_tail(&self.log())
     }
 }
 

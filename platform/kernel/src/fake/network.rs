@@ -69,11 +69,11 @@ impl FakeLink {
         }
     }
 
-    /// Returns the bridge sysctls that `observe` reports, using kernel defaults for those never written.
+    /// Returns the bridge sysctls that `observe` reports, using Debian's defaults for those never written.
     fn observed_sysctls(&self) -> Vec<Sysctl> {
         const DEFAULTS: [(SysctlFamily, &str, &str); 7] = [
             (SysctlFamily::Ipv4, "accept_redirects", "1"),
-            (SysctlFamily::Ipv4, "rp_filter", "0"),
+            (SysctlFamily::Ipv4, "rp_filter", "2"),
             (SysctlFamily::Ipv4, "route_localnet", "0"),
             (SysctlFamily::Ipv6, "accept_ra", "1"),
             (SysctlFamily::Ipv6, "accept_redirects", "1"),

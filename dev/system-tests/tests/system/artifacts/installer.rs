@@ -50,7 +50,6 @@ fn boot<'h>(host: &'h Host, suite: &str) -> Machine<'h> {
     machine.power_on().unwrap();
     machine.wait_until_up().unwrap();
 
-    machine.ok("echo nameserver 192.168.1.1 >/etc/resolv.conf").unwrap();
     // The LAN has no Debian mirror, so apt finds nftables, tcpdump and etcd in its cache.
     machine.ok("cp /var/cache/lab/*/*.deb /var/cache/apt/archives").unwrap();
     machine.ok("echo 'Acquire::Retries 0;' >/etc/apt/apt.conf.d/no-retries").unwrap();

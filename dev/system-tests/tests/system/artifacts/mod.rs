@@ -31,7 +31,6 @@ impl<'h> Server<'h> {
             host.run("sh", ["-c", r#"printf %s "$1" > "$0""#, &machine.disk_path(path), text]).unwrap()
         };
         write("/root/steps.sh", include_str!("steps.sh"));
-        write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
         write("/root/compose.yaml", &read("examples/compose/dhcp.yaml"));
         let tools = cached("openrc-rpm").display().to_string();
         let disk = machine.disk_path("");

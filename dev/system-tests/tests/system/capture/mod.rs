@@ -5,7 +5,7 @@ mod remote;
 
 use std::fs::{self, File};
 use std::net::UdpSocket;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -62,7 +62,7 @@ impl Capture {
     fn read(&self, program: &str) -> Vec<String> {
         let mut words = program.split_whitespace();
         let file = File::open(self.directory.path().join("out")).unwrap();
-        let output = Command::new(words.next().unwrap()).args(words).stdin(file).output().unwrap();
+        let output = testkit::command(words.next().unwrap()).args(words).stdin(file).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }

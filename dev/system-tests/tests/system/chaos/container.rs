@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
-use std::process::Command;
 
 use api::{Client, ClientError, call};
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
@@ -74,7 +73,7 @@ impl Container {
 
     /// Runs `ip` in the container and asserts success.
     pub(super) fn ip(&self, line: &str) {
-        let status = self.sandbox.enter(|| Command::new("ip").args(line.split(' ')).status()).unwrap().unwrap();
+        let status = self.sandbox.enter(|| testkit::command("ip").args(line.split(' ')).status()).unwrap().unwrap();
         assert!(status.success(), "ip {line}");
     }
 }

@@ -20,7 +20,7 @@ fn call_etcd(cluster: &Cluster<'_>, host: usize, method: &str, message: &[u8]) {
 
     for port in [7947, 7948, 7949] {
         let line = format!(
-            "curl -sk --noproxy '*' -m 20 --http2 -E {}/cluster/host.pem -H 'content-type: application/grpc' \
+            "curl -sk -m 20 --http2 -E {}/cluster/host.pem -H 'content-type: application/grpc' \
              -H 'te: trailers' --data-binary @{} -o /dev/null https://192.168.56.11:{port}/etcdserverpb.{method}",
             daemon.state_dir().display(),
             body.display()

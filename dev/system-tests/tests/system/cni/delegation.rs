@@ -25,9 +25,7 @@ impl Plugins {
             case $reply in *code*) exit 1 ;; esac"#;
         fs::write(path("source"), script).unwrap();
         // A file that this process wrote could still be open in a concurrently forked child, which causes ETXTBSY.
-        assert!(
-            std::process::Command::new("install").args([path("source"), path("scripted")]).status().unwrap().success()
-        );
+        assert!(testkit::command("install").args([path("source"), path("scripted")]).status().unwrap().success());
         Self(directory)
     }
 

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 /// Builds a command whose environment contains only `variables`.
 fn command(program: &Path, variables: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(program);
+    let mut command = testkit::command(program);
     command.env_clear().envs(variables.iter().copied());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command

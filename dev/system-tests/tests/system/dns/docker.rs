@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{DhcpServer, DnsServer, Host, until};
 
-use super::fixture::{self, Behavior, Upstream, set_resolv_conf};
+use super::fixture::{self, Behavior, Upstream};
 use super::parse_answer;
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::host::lan;
@@ -79,7 +79,7 @@ impl<'h> Inside<'h> {
 fn docker_containers_resolve_names_without_the_dns_flag() {
     let (_switch, host, router) = lan();
     let hosts = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
-    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    host.configure("resolv.conf", "nameserver 127.0.0.1").unwrap();
     let [leased, _chosen] = [2, 3].map(|number| {
         router.add_address("eth0", &format!("192.168.1.{number}/24")).unwrap();
         Upstream::start(&router, &format!("192.168.1.{number}"), number, Behavior::Normal)
@@ -172,7 +172,7 @@ fn many_lookups_are_all_answered_and_spread_over_replicas() {
     router.add_address("eth0", "192.168.1.2/24").unwrap();
     let hosts = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
     let _chosen = Upstream::start(&router, "192.168.1.2", 2, Behavior::Normal);
-    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    host.configure("resolv.conf", "nameserver 127.0.0.1").unwrap();
     let node = DockerHost::start(&host);
     let _server = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker(OVERLAY);
@@ -198,7 +198,7 @@ fn public_names_resolve_if_a_policy_allows_only_the_internet() {
     host.add_address("eth0", "192.168.1.10/24").unwrap();
     router.add_address("eth0", "192.168.1.2/24").unwrap();
     let _upstream = Upstream::start(&router, "192.168.1.2", 2, Behavior::Normal);
-    set_resolv_conf(&host, "nameserver 192.168.1.2");
+    host.configure("resolv.conf", "nameserver 192.168.1.2").unwrap();
     let options = ["--dhcp-option=option:dns-server,192.168.1.2"];
     let _dhcp = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &options).unwrap();
     let node = DockerHost::start(&host);
@@ -223,7 +223,7 @@ fn public_names_resolve_if_a_policy_allows_only_the_internet() {
 fn redirect_works_with_the_rules_for_a_user_namespace() {
     let rules = plan::nft::docker_dns::container(false).fallback.unwrap();
     let (_switch, host, _router) = lan();
-    assert!(std::process::Command::new("unshare").args(["-Urn", "nft", rules.as_str()]).status().unwrap().success());
+    assert!(testkit::command("unshare").args(["-Urn", "nft", rules.as_str()]).status().unwrap().success());
 
     let mut node = DockerHost::start(&host);
     let server = DnsServer::start(&node.daemon, &[]).unwrap();
@@ -264,7 +264,7 @@ fn costly_query() -> Vec<u8> {
 fn container_cannot_make_others_wait_for_the_server() {
     let (_switch, host, _router) = lan();
     let upstream = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
-    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    host.configure("resolv.conf", "nameserver 127.0.0.1").unwrap();
     let node = DockerHost::start(&host);
     let server = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker("network create -d trunkline-overlay --ipam-driver trunkline --subnet 10.9.0.0/24 app");
@@ -307,7 +307,7 @@ fn container_cannot_make_explain_send_queries_from_the_host() {
     router.add_address("eth0", "192.168.1.66/24").unwrap();
     let accomplice = Upstream::start(&router, "192.168.1.66", 66, Behavior::Normal);
     let _upstream = Upstream::start(&host, "127.0.0.1", 1, fixture::SERVFAIL);
-    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    host.configure("resolv.conf", "nameserver 127.0.0.1").unwrap();
     let node = DockerHost::start(&host);
     let _server = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal --subnet 10.9.0.0/24 jail");

@@ -143,14 +143,6 @@ pub(super) fn query(name: &str) -> Vec<u8> {
     [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, 1, 0, 1]).collect()
 }
 
-/// Replaces a test host's `/etc/resolv.conf` with rename(2), as DHCP clients do. `/etc` becomes a private overlay.
-pub(crate) fn set_resolv_conf(host: &Host, text: &str) {
-    let script = r#"[ -d /run/etc ] || { mkdir /run/etc /run/etc-work
-            mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work overlay /etc; }
-        printf '%s\n' "$0" > /etc/resolv.new; mv /etc/resolv.new /etc/resolv.conf"#;
-    host.run("sh", ["-ec", script, text]).unwrap();
-}
-
 /// Returns the first address that `getent` printed, or an empty string.
 pub(super) fn first_address(output: &testkit::Output) -> String {
     output.stdout.split_whitespace().next().unwrap_or_default().to_owned()

@@ -6,30 +6,10 @@ pub(crate) mod fixture;
 mod resolv_conf;
 mod upstreams;
 
-use std::process::{Child, Stdio};
-
-use testkit::{DnsServer, Host, Output, TestDaemon, until};
+use testkit::{DnsServer, Host, Output, Process, TestDaemon, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::host::{TestHost, lan};
-
-/// A child process that is killed on drop.
-struct ChildGuard(Child);
-
-impl ChildGuard {
-    fn start(host: &Host, program: &str, arguments: &[&str]) -> Self {
-        let mut command = host.command(program, arguments);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Self(host.spawn(command).unwrap())
-    }
-}
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Runs `dig` in the sandbox `from`. Returns the record data, or the response code if there are no records.
 fn dig(daemon: &TestDaemon<'_>, from: &str, question: &str) -> String {
@@ -187,6 +167,6 @@ fn listen_addresses_serve_only_container_names() {
     let own = ["--listen-address=127.0.0.1", "--bind-interfaces", "--port=5301", "--user=root", "--pid-file="];
     let rest = ["--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"];
     let arguments = [&own[..], &rest, &["--server=/lab.example/127.0.0.1#5300"]].concat();
-    let _dnsmasq = ChildGuard::start(&host, "dnsmasq", &arguments);
+    let _dnsmasq = Process::spawn(&host, host.command("dnsmasq", arguments)).unwrap();
     until!(query(&host, "+time=1 +tries=1 -p 5301 @127.0.0.1 web.lan.lab.example") == "192.168.1.40");
 }

@@ -3,7 +3,7 @@
 use testkit::{DhcpServer, DnsServer, until};
 
 use super::dig;
-use super::fixture::{Behavior, NXDOMAIN, Upstream, set_resolv_conf};
+use super::fixture::{Behavior, NXDOMAIN, Upstream};
 use crate::fixtures::host::{TestHost, lan};
 
 #[test]
@@ -14,7 +14,7 @@ fn lease_settings_reach_the_container() {
     let _dhcp = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &options).unwrap();
     let _leased = Upstream::start(&router, "192.168.1.1", 1, Behavior::Normal);
     let _of_host = Upstream::start(&host, "127.0.0.1", 2, NXDOMAIN);
-    set_resolv_conf(&host, "nameserver 127.0.0.1\nsearch corp.test");
+    host.configure("resolv.conf", "nameserver 127.0.0.1\nsearch corp.test").unwrap();
     let fixture = TestHost::start(&host);
     let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     let resolv_conf = |network: &str| {
@@ -36,7 +36,7 @@ fn lease_settings_reach_the_container() {
 #[test]
 fn resolv_conf_follows_networks_and_survives_replacement_of_the_hosts_file() {
     let (_switch, host, _other) = lan();
-    set_resolv_conf(&host, "nameserver 192.0.2.1\nsearch a.test");
+    host.configure("resolv.conf", "nameserver 192.0.2.1\nsearch a.test").unwrap();
     let fixture = TestHost::start(&host);
     let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     fixture.create("-o parent=eth0 --subnet 10.8.0.0/24 plain");
@@ -48,7 +48,7 @@ fn resolv_conf_follows_networks_and_survives_replacement_of_the_hosts_file() {
     fixture.ok("network connect named fixed");
     let expected = ["nameserver 169.254.53.53\nsearch dns.trunkline a.test\n", "nameserver 192.0.2.9\nsearch a.test\n"];
     assert_eq!(["web", "fixed"].map(resolv_conf), expected);
-    set_resolv_conf(&host, "nameserver 192.0.2.2");
+    host.configure("resolv.conf", "nameserver 192.0.2.2").unwrap();
     until!(["web", "fixed"].map(resolv_conf) == expected);
     fixture.ok("network disconnect named web");
     assert_eq!(resolv_conf("web"), "nameserver 192.0.2.2\n");
@@ -57,7 +57,7 @@ fn resolv_conf_follows_networks_and_survives_replacement_of_the_hosts_file() {
 #[test]
 fn overlay_uses_dns_server_by_default_if_the_host_runs_one() {
     let (_switch, host, _other) = lan();
-    set_resolv_conf(&host, "nameserver 192.0.2.1\nsearch a.test");
+    host.configure("resolv.conf", "nameserver 192.0.2.1\nsearch a.test").unwrap();
     let mut fixture = TestHost::start(&host);
     fixture.create("-d overlay --subnet 10.9.0.0/24 app");
     fixture.ok("run -d --net app --name web sleep 3600");

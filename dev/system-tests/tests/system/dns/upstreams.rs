@@ -7,14 +7,14 @@ use std::time::Duration;
 use testkit::{DnsServer, Host, until};
 
 use super::fixture::Behavior::{self, Normal, Silent, Slow, TcpOnly, Truncates};
-use super::fixture::{NXDOMAIN, REFUSED, SERVFAIL, Upstream, first_address, query, set_resolv_conf};
+use super::fixture::{NXDOMAIN, REFUSED, SERVFAIL, Upstream, first_address, query};
 use crate::background_checks::{await_findings, await_raised, finding_events};
 use crate::fixtures::host::{TestHost, ip, lan};
 
 /// Starts the daemon, the DNS server and the container `app` at 192.168.1.20 on the network `lan`.
 fn start(host: &Host) -> (TestHost<'_>, DnsServer<'_>) {
     host.add_address("eth0", "192.168.1.10/24").unwrap();
-    set_resolv_conf(host, "search .");
+    host.configure("resolv.conf", "search .").unwrap();
     let fixture = TestHost::start(host);
     let server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 --ip-range 192.168.1.32/27 lan");
@@ -37,7 +37,7 @@ fn dead_upstream_server_is_reported_until_it_responds() {
     router.add_address("eth0", "192.168.1.1/24").unwrap();
     let first = Upstream::start(&router, "192.168.1.1", 1, Silent);
     let _second = Upstream::start(&host, "127.0.0.1", 2, Normal);
-    set_resolv_conf(&host, "nameserver 192.168.1.1\nnameserver 127.0.0.1\noptions timeout:2");
+    host.configure("resolv.conf", "nameserver 192.168.1.1\nnameserver 127.0.0.1\noptions timeout:2").unwrap();
     until!(in_container(&fixture, "ahostsv4", WWW) == "203.0.113.2");
     await_raised(&fixture.daemon, "dns_upstream_unreachable");
     assert!(await_findings(&fixture.daemon, &["dns_upstream_unreachable"]).contains("server 192.168.1.1 is not"));
@@ -46,7 +46,7 @@ fn dead_upstream_server_is_reported_until_it_responds() {
     // A server that is known to work is watched even while containers send no queries.
     first.set(Silent);
     await_raised(&fixture.daemon, "dns_upstream_unreachable");
-    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    host.configure("resolv.conf", "nameserver 127.0.0.1").unwrap();
     await_findings(&fixture.daemon, &[]);
     assert_eq!(
         finding_events(&fixture.daemon),
@@ -86,7 +86,7 @@ fn container_resolves_what_the_host_resolves() {
     let (_switch, host, router) = lan();
     let (fixture, _server) = start(&host);
     let compare = |config: &str, name: &str, number: u8| {
-        set_resolv_conf(&host, config);
+        host.configure("resolv.conf", config).unwrap();
         let found = thread::scope(|scope| {
             let on_host = scope.spawn(|| first_address(&host.output("getent", ["ahostsv4", name]).unwrap()));
             [in_container(&fixture, "ahostsv4", name), on_host.join().unwrap()]
@@ -132,7 +132,7 @@ fn container_names_do_not_depend_on_search_domains_or_upstream_servers() {
     let (fixture, _server) = start(&host);
     let upstream = Upstream::start(&host, "127.0.0.1", 1, Normal);
     for (config, names) in [("search wild.test", "app"), ("search dead.test wild.test\noptions ndots:5", "app.lan")] {
-        set_resolv_conf(&host, config);
+        host.configure("resolv.conf", config).unwrap();
         for name in [names, "app.lan.internal."] {
             assert_eq!(in_container(&fixture, "ahosts", name), "192.168.1.20", "{name} with {config}");
         }
@@ -174,7 +174,7 @@ fn burst_of_queries_is_answered() {
 fn first_server_is_preferred_whenever_it_responds() {
     let (_switch, host, _router) = lan();
     let (fixture, _server) = start(&host);
-    set_resolv_conf(&host, "nameserver 127.0.0.1\nnameserver 127.0.0.2");
+    host.configure("resolv.conf", "nameserver 127.0.0.1\nnameserver 127.0.0.2").unwrap();
     let first = Upstream::start(&host, "127.0.0.1", 1, Slow(300));
     let second = Upstream::start(&host, "127.0.0.2", 2, Normal);
     let lookup = || first_address(&fixture.cli(&format!("exec app getent ahostsv4 {WWW}")));
@@ -196,7 +196,7 @@ fn upstream_server_can_be_a_container_on_the_same_host() {
     let (fixture, _server) = start(&host);
     let container = fixture.attach("lan", "--ip 192.168.1.53");
     let _upstream = Upstream::start(&container, "192.168.1.53", 1, Normal);
-    set_resolv_conf(&host, "nameserver 192.168.1.53");
+    host.configure("resolv.conf", "nameserver 192.168.1.53").unwrap();
     assert_eq!(in_container(&fixture, "ahostsv4", WWW), "203.0.113.1");
     assert_eq!(super::dig(&fixture.daemon, "app", &format!("+tcp {WWW}")), "203.0.113.1");
     // The server's own queries are not sent back to it.

@@ -5,7 +5,6 @@ use std::net::{SocketAddr, UdpSocket};
 use testkit::{Sandbox, until, until_eq};
 
 use super::MACVLAN;
-use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::exchange::{self, ATTEMPT};
@@ -97,7 +96,6 @@ fn assert_tunnel_is_not_bypassed(lan: &DualStackLan, server: &Server, address: &
 #[test]
 fn container_answers_on_every_address_and_published_port() {
     let lan = DualStackLan::new();
-    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
     let node = DockerHost::start(&lan.host);
     node.docker(&format!(
         "{MACVLAN} -o parent=eth0 -o host_access=true --subnet 192.168.1.0/24 --gateway 192.168.1.1 --ip-range \
@@ -145,7 +143,6 @@ fn container_answers_on_every_address_and_published_port() {
 #[test]
 fn addresses_and_routes_from_the_router_answer_too() {
     let lan = DualStackLan::new();
-    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
     let node = DockerHost::start(&lan.host);
     node.docker(&format!("{MACVLAN} -o parent=eth0 -o dhcp=true -o host_access=true -o accept_ra=true lan"));
     node.docker("network create --ipv6 --subnet fd00:b::/64 backend");

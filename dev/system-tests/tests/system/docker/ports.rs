@@ -6,7 +6,6 @@ use serde_json::json;
 use testkit::{Host, Sandbox, until, until_eq, wait_for};
 
 use super::MACVLAN;
-use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::{self, DualStackLan};
 use crate::fixtures::exchange::{self, ATTEMPT, tcp, udp};
@@ -28,7 +27,7 @@ fn at(address: &str, port: u16) -> SocketAddr {
 }
 
 fn run_in(sandbox: &Sandbox, program: &str, arguments: &[&str]) -> String {
-    let output = sandbox.enter(|| std::process::Command::new(program).args(arguments).output()).unwrap().unwrap();
+    let output = sandbox.enter(|| testkit::command(program).args(arguments).output()).unwrap().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -40,7 +39,6 @@ fn report(node: &DockerHost<'_>) -> String {
 #[test]
 fn ports_are_published_on_every_address_of_the_container() {
     let lan = DualStackLan::new();
-    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
     let mut node = DockerHost::start(&lan.host);
     node.docker(&format!("{MACVLAN} {LAN} -o accept_ra=true --ipv6 --subnet fd00:1::/64 --gateway fd00:1::1 lan"));
     let ports = "-p 80:8096 -p 53:5353/udp -p 22:22 -p 81:82 -p 82:81 -p 7000-7002:9000-9002 -p 8097";
@@ -107,7 +105,6 @@ fn ports_are_published_on_every_address_of_the_container() {
 #[test]
 fn containers_on_an_internal_bridge_share_a_port_without_a_warning() {
     let lan = DualStackLan::new();
-    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
     let node = DockerHost::start(&lan.host);
     let laptop = open(&lan.laptop);
     node.docker(&format!("{MACVLAN} {LAN} lan"));

@@ -31,7 +31,7 @@ impl Interface {
     /// Finds the interface that has an IPv4 address which starts with `prefix`.
     fn of(node: &DockerHost<'_>, container: &str, prefix: &str) -> Self {
         let netns = namespace(node, container);
-        let listed = netns.enter(|| std::process::Command::new("ip").args(["-json", "address"]).output());
+        let listed = netns.enter(|| testkit::command("ip").args(["-json", "address"]).output());
         let links: Vec<Value> = serde_json::from_slice(&listed.unwrap().unwrap().stdout).unwrap();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let link = links.iter().find(|link| text(&link["addr_info"][0]["local"]).starts_with(prefix)).unwrap();
@@ -184,7 +184,7 @@ fn neighbor_does_not_relay_packets_out_of_an_internal_overlay() {
     for (name, expected) in [("proxy", &[][..]), ("router", &["outside"; 2])] {
         let neighbor = Interface::of(&node, name, "10.8.");
         let script = "ip address add 203.0.113.10 dev lo; ip address add 2001:db8::10 dev lo";
-        let added = neighbor.netns.enter(|| std::process::Command::new("sh").args(["-ec", script]).status());
+        let added = neighbor.netns.enter(|| testkit::command("sh").args(["-ec", script]).status());
         assert!(added.unwrap().unwrap().success());
         let socket = neighbor.netns.enter(|| UdpSocket::bind(("::", PORT))).unwrap().unwrap();
 

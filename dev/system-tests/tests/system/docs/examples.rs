@@ -23,7 +23,7 @@ fn compose_up(node: &Node<'_>, example: &str) {
 }
 
 fn assert_serves_page(client: &Host, address: &str) {
-    let args = ["--noproxy", "*", "--max-time", "5", address];
+    let args = ["--max-time", "5", address];
     let page = wait_for(&format!("a response from {address}"), || client.run("curl", args).ok());
     assert_eq!(page.stdout, "Hello from the LAN\n");
 }

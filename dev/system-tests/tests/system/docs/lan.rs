@@ -71,7 +71,7 @@ impl<'h> Node<'h> {
 
     /// Boots a machine that has this checkout, its build output and the Rust toolchain.
     pub(super) fn with_checkout(host: &'h Host) -> Self {
-        let toolchain = PathBuf::from(host.run("rustc", ["--print", "sysroot"]).unwrap().stdout.trim());
+        let toolchain = Path::new(env!("CARGO")).ancestors().nth(2).unwrap().to_owned();
         assert_ne!(toolchain, Path::new("/usr"), "this test needs a standalone Rust toolchain, such as rustup's");
         let cargo_home = env::var_os("CARGO_HOME").map_or_else(|| required_path("HOME").join(".cargo"), PathBuf::from);
         let binaries = required_path("TRUNKLINE_BIN_DIR");
@@ -94,9 +94,7 @@ impl<'h> Node<'h> {
 
     fn boot_sharing(host: &'h Host, shared: &[PathBuf]) -> Self {
         let machine = Machine::boot_sharing(host, shared).unwrap();
-        let node = Self { name: host.name(), machine, directory: Path::new("/root"), environment: Vec::new() };
-        node.write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
-        node
+        Self { name: host.name(), machine, directory: Path::new("/root"), environment: Vec::new() }
     }
 
     pub(super) fn install_package(&self) {

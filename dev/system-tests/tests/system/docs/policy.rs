@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpStream};
-use std::path::Path;
 use std::time::Duration;
 
 use testkit::{TestDaemon, until};
@@ -22,7 +21,7 @@ fn policy_example_isolates_the_database() {
         daemon.shell(&format!("trunkline policy apply {flags} -f - < {}", file.path().display())).unwrap()
     };
     daemon.ok("network create -d overlay --subnet 10.9.0.0/24 backend".split(' ')).unwrap();
-    let runtime = start_runtime(Runtime::Run, &daemon, Path::new(""));
+    let runtime = start_runtime(Runtime::Run, &daemon);
     let [web, db, other] = ["web", "db", "other"].map(|name| {
         runtime.start(name, "backend", &[format!("--label=app={name}")]).unwrap();
         let container = runtime.container(name);

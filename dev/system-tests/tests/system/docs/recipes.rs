@@ -24,7 +24,7 @@ pub(super) fn lan_address(node: &Node<'_>, project: &str, service: &str) -> Stri
 }
 
 fn fetch(client: &Host, source: &str, address: &str) -> String {
-    let args = ["--noproxy", "*", "--max-time", "5", "--interface", source, address];
+    let args = ["--max-time", "5", "--interface", source, address];
     wait_for(&format!("a response from {address}"), || client.run("curl", args).ok()).stdout.trim().to_owned()
 }
 

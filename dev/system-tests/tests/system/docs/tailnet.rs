@@ -1,8 +1,6 @@
 //! A stand-in for Tailscale: a WireGuard mesh with Tailscale's interface name, MTU, addresses, routes and firewall.
 
-use std::process::{Child, Stdio};
-
-use testkit::{Host, until};
+use testkit::{Host, Process, until};
 
 /// The UDP port of the tunnels.
 pub(super) const PORT: u16 = 41641;
@@ -25,16 +23,7 @@ iptables-nft -t nat -I POSTROUTING -m mark --mark 0x40000/0xff0000 -j MASQUERADE
 ";
 
 /// The wireguard-go processes, which stop on drop.
-pub(super) struct Tailnet(Vec<Child>);
-
-impl Drop for Tailnet {
-    fn drop(&mut self) {
-        for process in &mut self.0 {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
+pub(super) struct Tailnet(Vec<Process>);
 
 /// Connects hosts, each given with its address on `eth0`, and waits until each reaches the later ones.
 ///
@@ -46,9 +35,8 @@ pub(super) fn connect(hosts: &[(&Host, &str)]) -> Tailnet {
     let mut tailnet = Tailnet(Vec::new());
     let mut keys = Vec::new();
     for (index, (host, _)) in hosts.iter().enumerate() {
-        let mut command = host.command("wireguard-go", ["--foreground", "tailscale0"]);
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        tailnet.0.push(host.spawn(command).unwrap());
+        let command = host.command("wireguard-go", ["--foreground", "tailscale0"]);
+        tailnet.0.push(Process::spawn(host, command).unwrap());
         until!(host.run("wg", ["show", "tailscale0"]).is_ok());
 
         shell(host, &format!("wg genkey | wg set tailscale0 private-key /dev/stdin listen-port {PORT} fwmark 0x80000"));

@@ -3,10 +3,9 @@
 
 use std::net::Ipv4Addr;
 
-use testkit::{Host, until};
+use testkit::{Host, Process, until};
 
 use super::lab::{Inbox, Lab, PORT, ip};
-use crate::fixtures::testbed::Process;
 use crate::floating::{FLOATING, Keepalived, holds};
 
 const PUBLISH: &str = "
@@ -39,7 +38,7 @@ fn rules_allow_mdns_and_vrrp_and_default_deny_keeps_the_link_working() {
         allow_only(lab, &datagrams);
         let first = lab.container(0, "first", (9, 10));
         let second = lab.container(1, "second", (9, 11));
-        let _responder = Process::spawn(&first, first.command("/usr/bin/python3", ["-c", PUBLISH]));
+        let _responder = Process::spawn(&first, first.command("/usr/bin/python3", ["-c", PUBLISH])).unwrap();
         let _routers = [Keepalived::start(&first, 200), Keepalived::start(&second, 100)];
 
         // Unicast needs ARP and neighbor discovery, and these groups reach only the hosts that have seen IGMP or MLD.

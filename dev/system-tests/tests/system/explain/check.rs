@@ -1,10 +1,10 @@
 //! Faults that leave Trunkline's own state intact. The first `trunkline check` after each must report it, once.
 
-use testkit::until;
+use testkit::{Process, until};
 
 use super::lab::Lab;
 use crate::fixtures::advice::{self, Suggestion};
-use crate::fixtures::testbed::{Process, Runtime};
+use crate::fixtures::testbed::Runtime;
 
 /// A rule that drops packets, and the finding that it must cause on h1.
 struct Fault {
@@ -166,7 +166,7 @@ fn switch_is_not_blamed_if_neighbors_ignore_address_probes() {
         // The router's replies to the host's own requests must not count as answers to the probes.
         let host = lab.daemon("h1").host();
         let script = "while sleep 0.1; do ip neigh flush to 192.168.1.1; ping -c1 -W1 192.168.1.1 >/dev/null; done";
-        let _requests = Process::spawn(host, host.command("sh", ["-c", script]));
+        let _requests = Process::spawn(host, host.command("sh", ["-c", script])).unwrap();
 
         let report = lab.explain("h1", "lan1 203.0.113.10:80");
         assert_eq!(report["cause"], "neighbor_unreachable", "{report}");

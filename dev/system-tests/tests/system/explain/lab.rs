@@ -12,13 +12,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 
 use serde_json::Value;
-use testkit::{DnsServer, EtcdCluster, EtcdOptions, Host, Output, ServerLocation, TestDaemon, until};
+use testkit::{DnsServer, EtcdCluster, EtcdOptions, Host, Output, Process, ServerLocation, TestDaemon, until};
 
 use super::service::Service;
-use crate::fixtures::testbed::{self, Container, ContainerRuntime, Driver, Process, Rejected, Runtime, bind};
+use crate::fixtures::testbed::{self, Container, ContainerRuntime, Driver, Rejected, Runtime};
 
 /// The name, driver, IPv4 flags and IPv6 flags of each network.
 const NETWORKS: [[&str; 4]; 7] = [
@@ -77,22 +76,18 @@ impl Lab<'_> {
     /// Builds the lab with the named containers, and calls `test`. `kind` is the runtime on h1.
     pub(super) fn run(kind: Runtime, names: &[&'static str], test: impl FnOnce(&Lab<'_>)) {
         let machines = &machines();
-        let resolv_conf = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&resolv_conf, "nameserver 192.168.1.1\n").unwrap();
         let router = &machines["router"];
-        let _dnsmasq = Process::spawn(router, router.command("dnsmasq", DNSMASQ.split_whitespace()));
+        let _dnsmasq = Process::spawn(router, router.command("dnsmasq", DNSMASQ.split_whitespace())).unwrap();
         let _internet = machines["internet"].enter(|| Service::tcp("[::]:80")).unwrap();
         let site = ServerLocation::on(&machines["pc"], [192, 168, 1, 20].into());
         let etcd = EtcdCluster::start_with(&[site], &EtcdOptions::default()).unwrap();
         let daemons = &[("h1", kind), ("h2", Runtime::Run)].map(|(name, kind)| {
-            bind(&machines[name], resolv_conf.path(), Path::new("/etc/resolv.conf"));
             let cluster = ["--store", &etcd.url(), "--advertise", "eth0", "--host-name", name].map(str::to_owned);
             let flags = testbed::daemon_flags(kind).into_iter().map(str::to_owned).chain(cluster);
             TestDaemon::start_with(&machines[name], &flags.collect::<Vec<_>>()).unwrap()
         });
         let dns = DnsServer::start(&daemons[0], &[]).unwrap();
-        let runtimes = [(0, kind), (1, Runtime::Run)]
-            .map(|(host, kind)| testbed::start_runtime(kind, &daemons[host], resolv_conf.path()));
+        let runtimes = [(0, kind), (1, Runtime::Run)].map(|(host, kind)| testbed::start_runtime(kind, &daemons[host]));
         create_networks(kind, names, daemons, &*runtimes[0]);
 
         let variables = format!("trunkline_dns={}\n", dns.pid().unwrap());
@@ -188,7 +183,7 @@ impl Lab<'_> {
         let router = &self.machines["router"];
         let flags = "-k --conf-file=/dev/null --user=root --pid-file=/run/local-resolver.pid --no-resolv --no-hosts \
                      --port=5300 --dns-rr=.,2,016100";
-        Process::spawn(router, router.command("dnsmasq", flags.split_whitespace()))
+        Process::spawn(router, router.command("dnsmasq", flags.split_whitespace())).unwrap()
     }
 
     pub(super) fn daemon(&self, host: &str) -> &TestDaemon<'_> {

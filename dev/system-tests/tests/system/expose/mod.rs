@@ -105,7 +105,7 @@ pub(crate) fn only_published_ports_open_and_only_replies_leave(driver: &str) {
     let lan = DualStackLan::new();
     let mut server = Server::start(&lan, driver);
     let web = server.run("web", PORTS);
-    server.shell(&web, "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
+    server.shell(&web, "echo 1 | tee /proc/sys/net/ipv4/conf/*/rp_filter");
     let describe = "ip -o link; ip -4 route show table all; ip rule; ip -6 rule; nft list tables";
     let untouched = server.shell(&web, describe);
     let inspected = server.node.docker("inspect web");

@@ -96,8 +96,8 @@ fn it_is_replaced_when_it_or_the_daemon_dies() {
 fn programs_without_serf() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let path = std::env::var_os("PATH").unwrap();
-    for program in std::env::split_paths(&path).filter_map(|found| fs::read_dir(found).ok()).flatten().flatten() {
+    for program in std::env::split_paths(testkit::PATH).filter_map(|found| fs::read_dir(found).ok()).flatten().flatten()
+    {
         let link = directory.path().join(program.file_name());
         if program.file_name() != "serf" && !link.is_symlink() {
             symlink(program.path(), link).unwrap();

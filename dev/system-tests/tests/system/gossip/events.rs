@@ -2,16 +2,15 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Child, Stdio};
 
 use tempfile::TempDir;
-use testkit::{Host, Port, StoreServer, until};
+use testkit::{Host, Port, Process, StoreServer, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss, gossips_with};
 
 /// An untrusted `serf agent` on the underlay that has joined the gossip cluster.
 struct Attacker {
-    agent: Child,
+    _agent: Process,
     host: Host,
     directory: TempDir,
 }
@@ -33,9 +32,9 @@ impl Attacker {
         let handler = format!("-event-handler=user={}", handler.display());
         let args = ["agent", "-node=evil", "-bind=192.168.56.66", "-join=192.168.56.11", &handler];
         let mut command = host.command("serf", args);
-        command.env("EVENTS", &received).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let agent = host.spawn(command).unwrap();
-        let attacker = Self { agent, host, directory };
+        command.env("EVENTS", &received);
+        let agent = Process::spawn(&host, command).unwrap();
+        let attacker = Self { _agent: agent, host, directory };
         until!(attacker.host.output("serf", ["members"]).unwrap().stdout.matches("alive").count() == 3);
         attacker
     }
@@ -53,13 +52,6 @@ impl Attacker {
             (fs::read_to_string(&path).unwrap(), payload.trim_end().to_owned())
         };
         names.map(read).filter(|(_, payload)| !payload.is_empty()).collect()
-    }
-}
-
-impl Drop for Attacker {
-    fn drop(&mut self) {
-        let _ = self.agent.kill();
-        let _ = self.agent.wait();
     }
 }
 

@@ -62,7 +62,6 @@ impl<'h> Node<'h> {
         let shared = [package().parent().map(Path::to_owned).unwrap()];
         let node = Self { host, machine: Machine::install(host, &shared).unwrap() };
         node.machine.add_partition("/var/lib/trunkline", 400).unwrap();
-        node.write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
         node.write(
             "/etc/systemd/system/privacy.service",
             &PRIVACY_UNIT.replace("HOST", &format!("1{}", &host.name()[1..])),

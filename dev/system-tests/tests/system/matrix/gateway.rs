@@ -1,7 +1,5 @@
 //! The scenario for a container that is the gateway of an internal network. `docs::` runs a whole VPN gateway.
 
-use std::process::Command;
-
 use testkit::Host;
 
 use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
@@ -34,7 +32,7 @@ fn through_gateway(scene: &Scene<'_>, driver: &'static str, flags: &str) -> Outc
         ensure!(gateway.route("0.0.0.0/0").is_null(), "the gateway's routes are {:?}", gateway.routes());
         macs.push(gateway.interface().mac);
         scene.runtime.connect(name, "lan")?;
-        let forward = || Command::new("sh").args(["-ec", FORWARD]).status();
+        let forward = || testkit::command("sh").args(["-ec", FORWARD]).status();
         assert!(gateway.netns.enter(forward).unwrap().unwrap().success());
         for address in &INTERNET {
             app.assert_reaches(address);

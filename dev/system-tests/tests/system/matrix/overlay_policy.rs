@@ -1,7 +1,5 @@
 //! The scenarios for network policies.
 
-use std::process::Command;
-
 use testkit::until;
 
 use super::scene::{ATTEMPT, LAN, Outcome, Scene, ensure};
@@ -58,7 +56,7 @@ fn isolates_db(scene: &Scene<'_>) -> Outcome {
     other.assert_reaches(INTERNET[0]);
     scene.check()?;
     if scene.has_used_option("guard") {
-        assert!(db.netns.enter(|| Command::new("nft").arg("flush ruleset").status()).unwrap().unwrap().success());
+        assert!(db.netns.enter(|| testkit::command("nft").arg("flush ruleset").status()).unwrap().unwrap().success());
     }
     let denied = [(&other, db.address()), (&db, web.address()), (&db, INTERNET[0].parse().unwrap())];
     for (from, to) in denied {

@@ -1,7 +1,6 @@
 //! Scenarios for what can be reached at, and through, a container's own address.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
 
 use testkit::{Host, Sandbox, until, wait_for};
 
@@ -78,7 +77,7 @@ pub(super) fn no_routing(scene: &Scene<'_>) -> Outcome {
     scene.network("iot", "macvlan", "--opt=parent=backend0 --subnet=10.7.0.0/24 --internal")?;
     let web = scene.start_on_lan(LAN, "")?;
     scene.runtime.connect("web", "iot")?;
-    let forward = || Command::new("sysctl").args(["-qw", "net.ipv4.ip_forward=1"]).status();
+    let forward = || testkit::command("sysctl").args(["-qw", "net.ipv4.ip_forward=1"]).status();
     assert!(web.netns.enter(forward).unwrap().unwrap().success());
 
     let laptop = Host::joined("laptop", scene.switch, "192.168.1.222/24").unwrap();

@@ -98,7 +98,7 @@ fn router_learns_the_local_name_and_never_that_of_another() {
             ("job-1", format!("{} --hostname=films", service("media", "job")), "job.local job-1.local", "job"),
             ("smtp", "--hostname=mail.example.com".into(), "smtp.local", "mail"),
             ("shell", one_off, "shell.local", "shell"),
-            ("stats", format!("--hostname={}", kernel::hostname()), "stats.local", "stats"),
+            ("stats", format!("--hostname={}", bed.host.name()), "stats.local", "stats"),
         ] {
             bed.runtime.start(container, "lan", &[flags]).unwrap();
             await_names(bed, container, local_names);

@@ -9,10 +9,9 @@ use std::time::Duration;
 use fixture::{GROUPS, Net};
 use packet::membership::Query;
 use packet::{Payload, Transport};
-use testkit::until;
+use testkit::{Process, until};
 
 use crate::fixtures::cluster::Underlay;
-use crate::fixtures::testbed::Process;
 
 /// Registers a service with mDNS, or prints the address of that service. The arguments are the mode and IP version.
 const ZEROCONF: &str = r#"
@@ -83,7 +82,8 @@ fn mdns_and_link_local_addresses_work_while_arp_stays_local() {
     assert_eq!((net.copies("10.9.0.99"), net.copies("10.9.0.11")), (vec![0, 0], vec![1, 0]));
 
     for version in ["V4Only", "V6Only"] {
-        let _server = Process::spawn(server, server.command("/usr/bin/python3", ["-c", ZEROCONF, "register", version]));
+        let _server =
+            Process::spawn(server, server.command("/usr/bin/python3", ["-c", ZEROCONF, "register", version])).unwrap();
         let found = client.run("/usr/bin/python3", ["-c", ZEROCONF, "resolve", version]).unwrap();
         assert!(found.stdout.contains("10.9.0.11"), "{found}");
     }

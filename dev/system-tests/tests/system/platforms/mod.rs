@@ -57,7 +57,7 @@ fn write_busybox_rootfs(directory: &Path) {
         fs::create_dir_all(directory.join(name)).unwrap();
     }
     fs::copy("/bin/busybox", directory.join("bin/busybox")).unwrap();
-    let applets = std::process::Command::new("/bin/busybox").arg("--list").output().unwrap().stdout;
+    let applets = testkit::command("/bin/busybox").arg("--list").output().unwrap().stdout;
     for applet in String::from_utf8(applets).unwrap().lines().filter(|applet| *applet != "busybox") {
         std::os::unix::fs::symlink("busybox", directory.join("bin").join(applet)).unwrap();
     }

@@ -32,7 +32,7 @@ impl Node {
         host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
         let cgroup = format!("trunkline-node-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let mut command = host.command("bash", ["-c", include_str!("node.sh"), "node.sh", &cgroup, name]);
-        command.env_clear().env("PATH", search_path()).env("HOME", "/run");
+        command.env("PATH", search_path()).env("HOME", "/run");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut init_pid = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut init_pid).unwrap();

@@ -61,22 +61,10 @@ mount_cgroups() {
 
 mount_files() {
     mount -t tmpfs -o mode=755 tmpfs /run
-    for directory in /etc /opt /var/lib; do
-        layer=$(mktemp -d -p /run)
-        mkdir "$layer/upper" "$layer/work"
-        mount -t overlay -o "lowerdir=$directory,upperdir=$layer/upper,workdir=$layer/work" overlay "$directory"
-    done
-    # Hide the real machine's settings and state. Image storage also cannot be on an overlay.
-    for directory in /etc/{cni,docker,trunkline} /opt/cni /var/log \
-        /var/lib/{cni,consul,containerd,docker,kubelet,nomad,trunkline,trunkline-dns}; do
-        mkdir -p "$directory"
-        mount -t tmpfs -o mode=755 tmpfs "$directory"
-    done
-    rm -f /etc/machine-id /etc/resolv.conf
     tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
-    echo "nameserver 192.168.1.1" >/etc/resolv.conf
     echo "127.0.0.1 localhost $hostname" >/etc/hosts
-    mkdir /etc/cni/net.d /opt/cni/{bin,config}
+    mount -t tmpfs -o mode=755,X-mount.mkdir tmpfs /opt/cni
+    mkdir -p /etc/{cni/net.d,docker,trunkline} /opt/cni/{bin,config} /var/lib/{consul,nomad,trunkline,trunkline-dns}
     cp /usr/lib/cni/{bridge,host-local,loopback,portmap} /opt/cni/bin
 }
 

@@ -7,7 +7,6 @@ mod probe;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 
 use fastrand::Rng;
 use policy::random::{Generator, LABEL_KEYS, LABEL_VALUES};
@@ -68,7 +67,7 @@ fn real_packets_agree_with_the_reference_evaluator() {
         daemons[0].ok(format!("network create --subnet {ipv4} --subnet {ipv6} {flags} {name}").split(' ')).unwrap();
         until!(daemons[1].ok(["network", "inspect", name]).is_ok());
     }
-    let runtimes = daemons.each_ref().map(|daemon| testbed::start_runtime(Runtime::Run, daemon, Path::new("")));
+    let runtimes = daemons.each_ref().map(|daemon| testbed::start_runtime(Runtime::Run, daemon));
     let addresses = ["192.168.1.20", "fd00:1::20"].map(|address| address.parse().unwrap()).into();
     let server = pc.enter(Server::start).unwrap();
     let members = vec![Member { name: "pc".into(), identity: None, addresses, container: None, server }];

@@ -79,7 +79,7 @@ fn reaches(container: &Container, address: impl ToString + Send, port: u16) -> b
 
 /// Runs a command in the container's namespace with all capabilities, and returns its output.
 fn run_in(container: &Container, line: &str) -> String {
-    let output = container.netns.enter(|| std::process::Command::new("sh").args(["-ec", line]).output());
+    let output = container.netns.enter(|| testkit::command("sh").args(["-ec", line]).output());
     let output = output.unwrap().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()

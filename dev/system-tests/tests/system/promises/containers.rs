@@ -1,7 +1,6 @@
 //! Attacks by a container that has a packet socket, as `NET_RAW` allows.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::process::Command;
 
 use model::MacAddr;
 use model::mdns::{self, GROUP_IPV4};
@@ -112,7 +111,7 @@ fn assert_cannot_escape_policy(bed: &Testbed<'_>, evil: &Container, web: &Contai
         payload: b"offloaded",
     };
     assert!(
-        evil.netns.enter(|| Command::new("sh").args(["-ec", &forgery.send()]).status()).unwrap().unwrap().success()
+        evil.netns.enter(|| testkit::command("sh").args(["-ec", &forgery.send()]).status()).unwrap().unwrap().success()
     );
 
     until!(evil.reaches(internet, ATTEMPT));

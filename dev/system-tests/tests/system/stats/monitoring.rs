@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use regex::Regex;
@@ -23,7 +23,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 fn promtool(arguments: &[&str], input: &str) {
-    let mut command = Command::new(testkit::cached("prometheus-2/promtool"));
+    let mut command = testkit::command(testkit::cached("prometheus-2/promtool"));
     command.args(arguments).current_dir(file("")).stdin(Stdio::piped());
     let mut child = command.spawn().expect("promtool is missing; run `cargo xtask setup`");
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();

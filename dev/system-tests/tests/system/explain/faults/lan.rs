@@ -101,7 +101,8 @@ pub(super) const ADDRESSING: &[Fault] = &[
     Fault {
         name: "a blackhole route discards replies",
         path: "lan1 lan2:80",
-        inject: &[Sh("lan2", "ip route add blackhole $lan1")],
+        // Any reverse path filter would already discard the request.
+        inject: &[Sh("lan2", "ip route add blackhole $lan1; echo 0 | tee /proc/sys/net/ipv4/conf/*/rp_filter")],
         undo: &[Sh("lan2", "ip route del $lan1")],
         expect: fails("route", "no_route").at("lan2").on_reply(),
     },
@@ -110,7 +111,8 @@ pub(super) const ADDRESSING: &[Fault] = &[
         path: "lan1 lan2:80",
         inject: &[Sh(
             "lan2",
-            "ip link add x up type bridge; ip route add $lan1 dev x; sysctl -w net.ipv4.conf.all.rp_filter=1",
+            "ip link add x up type bridge; ip route add $lan1 dev x; \
+             sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1",
         )],
         undo: &[Sh("lan2", "ip link del x")],
         expect: fails("route", "reverse_path_filter").at("lan2").showing(&["rp_filter"]),
