@@ -35,6 +35,7 @@ jobs:
       # one, so the toolchain and /tmp get their own file systems.
       options: >-
         --privileged --cgroupns host --init --tmpfs /tmp:exec --volume /usr/local/cargo --volume /usr/local/rustup
+        --volume /lib/modules:/runner/lib/modules:ro
     env:
       CARGO_INCREMENTAL: 0
       TRUNKLINE_HOMEPAGE: ${{ github.server_url }}/${{ github.repository }}
@@ -51,6 +52,9 @@ jobs:
           restriction=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
           if [ -e "$restriction" ]; then echo 0 >"$restriction"; fi
           apt-get update
+          # Docker's gateway bridge needs this module, which the kernel never loads by itself.
+          apt-get install -y --no-install-recommends kmod
+          modprobe --dirname /runner br_netfilter
           rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         if: inputs.cache != ''

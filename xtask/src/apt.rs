@@ -77,7 +77,10 @@ fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
         match get_as_root(&arguments) {
             Err(_) if attempt < MAX_ATTEMPTS => {
                 std::thread::sleep(Duration::from_secs(u64::from(attempt)));
-                update(&[])?;
+                // The source that fails may not be the one with these packages.
+                if let Err(error) = update(&[]) {
+                    progress::print(&format!("warning: {error}"));
+                }
             }
             result => return result,
         }
@@ -121,7 +124,7 @@ fn run(command: &mut Command, arguments: &[&str]) -> Result<(), Error> {
     }
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text);
-    let lines: Vec<&str> = text.lines().collect();
+    let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("Ign:")).collect();
     let log = lines[lines.len().saturating_sub(15)..].join("\n");
     Err(Error::Apt { arguments: arguments.join(" "), log })
 }

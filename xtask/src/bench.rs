@@ -45,6 +45,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 
     let directory = match args.benchmark {
         Benchmark::Compare => {
+            lab::load_bridge_filter()?;
             variables.push(("TRUNKLINE_LAB_RUNTIMES", rootfs::for_benchmark()?));
             cargo::build_like_tests(&["trunkline-bench"])?
         }

@@ -20,7 +20,7 @@ pub(crate) enum Error {
     NotRoot { reason: &'static str },
     #[error(
         "this command needs Debian or Ubuntu because it installs packages with apt\n\
-         hint: run it in a container from `docker run --privileged rust`; `cargo xtask dist` builds on any distribution"
+         hint: use a Debian container from `docker run --privileged`; `cargo xtask dist` builds on any distribution"
     )]
     NotDebian,
     #[error(

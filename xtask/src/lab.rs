@@ -1,8 +1,11 @@
 //! The environment in which demos, benchmarks and system tests run, and what it requires of this machine.
 
+use std::ffi::OsStr;
+use std::path::Path;
+
 use crate::error::Error;
 use crate::setup::{self, services};
-use crate::{cargo, process, sudo};
+use crate::{cargo, process, progress, sudo};
 
 /// Checks that this machine has apt, and that root can create namespaces, which it cannot in an ordinary container.
 pub(crate) fn require() -> Result<(), Error> {
@@ -21,6 +24,24 @@ pub(crate) fn require_user_namespaces() -> Result<(), Error> {
         Some(reason) => Err(Error::NoUserNamespaces { reason }),
         None => Ok(()),
     }
+}
+
+/// Loads `br_netfilter` for the test hosts, and keeps it off for this machine if the machine did not have it.
+///
+/// A test's Docker would load it anyway, and thereby send the traffic of the machine's own bridges and virtual machines
+/// through its firewall.
+pub(crate) fn load_bridge_filter() -> Result<(), Error> {
+    if Path::new("/proc/sys/net/bridge").exists() {
+        return Ok(());
+    }
+    let script = "modprobe br_netfilter; echo 0 | tee /proc/sys/net/bridge/bridge-nf-call-*";
+    if let Some(reason) = failure(&["sh", "-ec", script])? {
+        progress::print(&format!(
+            "warning: some of Docker's tests need the module br_netfilter ({reason})\n\
+             hint: in a container, run `sudo modprobe br_netfilter` on its host"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns a command that runs `command` with the unpacked servers and the settings of `lab.sh`. It needs root.
@@ -42,7 +63,7 @@ pub(crate) fn offline(command: Vec<String>) -> Vec<String> {
 }
 
 /// Runs a command as root, and returns its error message if it fails.
-fn failure(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<Option<String>, Error> {
+fn failure(words: &[impl AsRef<OsStr>]) -> Result<Option<String>, Error> {
     let mut command = sudo::elevate(process::command(&words[0]).args(&words[1..]));
     let output = command.output().map_err(process::start_error(&command))?;
     if output.status.success() {

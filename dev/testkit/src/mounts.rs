@@ -29,9 +29,10 @@ pub(crate) struct Mounts {
 
 impl Mounts {
     /// Creates a mount namespace for `network`.
-    pub(crate) fn new(network: &Sandbox) -> Result<Self, Error> {
+    pub(crate) fn new(network: &Sandbox, hostname: &str) -> Result<Self, Error> {
         network.enter(|| {
             unshare_mounts()?;
+            baseline::files::set_hostname(hostname).map_err(Error::io("write /etc/hosts"))?;
             let file = open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
             Ok(Self { file: file.map_err(Error::io("open a mount namespace"))? })
         })?
@@ -76,17 +77,10 @@ fn mount_run_and_sys() -> Result<(), Errno> {
     mount(c"tmpfs", c"/run", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"mode=755"))?;
     let copy = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::AT_RECURSIVE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let groups = open_tree(CWD, CONTROL_GROUPS, copy);
-    match mount(c"sysfs", c"/sys", c"sysfs", flags, None) {
-        Ok(()) => {
-            // Restore the cgroup mounts that the new sysfs hides, if there were any.
-            if let Ok(groups) = groups {
-                let whole = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-                move_mount(&groups, c"", CWD, CONTROL_GROUPS, whole)?;
-            }
-        }
-        // A user namespace cannot mount sysfs if parts of the existing /sys are masked.
-        Err(Errno::PERM) => {}
-        Err(errno) => return Err(errno),
+    mount(c"sysfs", c"/sys", c"sysfs", flags, None)?;
+    // Restore the cgroup mounts that the new sysfs hides, if there were any.
+    if let Ok(groups) = groups {
+        move_mount(&groups, c"", CWD, CONTROL_GROUPS, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     }
     Ok(())
 }

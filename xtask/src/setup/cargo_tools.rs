@@ -26,12 +26,15 @@ pub(crate) const MDBOOK: Tool = Tool { name: "mdbook", version: "0.5.2", feature
 impl Tool {
     /// Returns the path of the tool, installing it first if necessary.
     pub(crate) fn install(&self) -> Result<PathBuf, Error> {
+        if let Some(path) = process::find(self.name)
+            && self.is_recent_enough(&path)
+        {
+            return Ok(path);
+        }
         let root = apt::cache()?.join("tools");
         let compiled = root.join("bin").join(self.name);
-        for path in process::find(self.name).iter().chain([&compiled]) {
-            if self.is_recent_enough(path) {
-                return Ok(path.clone());
-            }
+        if self.is_recent_enough(&compiled) {
+            return Ok(compiled);
         }
 
         if conda::is_supported() {

@@ -40,7 +40,6 @@ pub(crate) const NETWORK_TESTS: List = &[
     ("iptables-nft", "iptables"),
     ("openssl", "openssl"),
     ("python3", "python3"),
-    ("strace", "strace"),
     ("sysctl", "procps"),
     ("wg", "wireguard-tools"),
 ];

@@ -160,6 +160,10 @@ impl Runner {
         let store = cargo::metadata()?.target_directory.join("nextest").join(profile);
         fs::create_dir_all(&store).map_err(Error::file("create", &store))?;
 
+        if suite.needs.contains(&Need::Runtimes) {
+            lab::load_bridge_filter()?;
+        }
+
         let has_system_tests = suite.needs.contains(&Need::Lab);
         let mut words = self.run_command(profile, suite);
         if has_system_tests {
@@ -202,6 +206,7 @@ impl Runner {
 pub(super) fn run_with_cargo(filters: &[String]) -> Result<Tally, Error> {
     let mut command = cargo::command();
     command.args(["test", "--locked", "--workspace", "--no-fail-fast", "--"]).args(filters);
+    command.env("PROPTEST_RNG_SEED", "1");
     let log = SuiteLog::new("cargo");
     let succeeded = run_logged(&mut command, &log)?;
     Ok(log.finish(succeeded))

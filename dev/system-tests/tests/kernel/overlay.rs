@@ -299,11 +299,13 @@ fn namespace_creation_and_removal_are_idempotent() {
             ("net/ipv4/conf/all/send_redirects", "0"),
             ("net/ipv4/conf/default/send_redirects", "0"),
             ("net/ipv6/conf/all/forwarding", "1"),
-            ("net/bridge/bridge-nf-call-iptables", "0"),
-            ("net/bridge/bridge-nf-call-ip6tables", "0"),
         ] {
             assert_eq!(overlay.run_ok(&format!("cat /proc/sys/{key}")).trim(), value, "{key}");
         }
+        // These exist only while br_netfilter is loaded.
+        let filters =
+            overlay.run_ok("sysctl -e net.bridge.bridge-nf-call-iptables net.bridge.bridge-nf-call-ip6tables");
+        assert!(!filters.contains("= 1"), "{filters}");
         // The calling thread is still in its original namespace.
         assert!(ip("-o link show dev sw").contains("sw"));
         assert_eq!(kernel.namespaces(&one.directory).unwrap(), std::slice::from_ref(&path));

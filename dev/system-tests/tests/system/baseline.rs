@@ -9,7 +9,7 @@ use testkit::{DhcpServer, Host, Sandbox};
 const RANGE: &str = "192.168.1.100,192.168.1.110,1h";
 
 /// Files of a machine that has its own Docker, Podman, Avahi, dnsmasq and Trunkline.
-const FOREIGN_FILES: [&str; 10] = [
+const FOREIGN_FILES: [&str; 11] = [
     "/dev/shm/libpod_lock",
     "/etc/avahi/hosts",
     "/etc/containers/networks/lan.json",
@@ -19,6 +19,7 @@ const FOREIGN_FILES: [&str; 10] = [
     "/opt/containerd/bin/runc",
     "/root/.curlrc",
     "/run/docker.sock",
+    "/usr/local/libexec/netavark/trunkline-macvlan",
     "/var/lib/containers/storage/db.sql",
 ];
 
@@ -46,7 +47,7 @@ fn host_neither_sees_nor_changes_the_files_of_the_machine() {
 fn host_has_its_own_name_environment_and_sysctls() {
     let host = Host::new("nas").unwrap();
     let shell = |line| host.run("sh", ["-c", line]).unwrap().stdout;
-    assert_eq!(shell("hostname; umask"), "nas\n0022\n");
+    assert_eq!(shell("hostname; hostname -i; umask"), "nas\n127.0.1.1\n0022\n");
     assert_eq!(shell("env -u RUST_BACKTRACE | cut -d = -f 1 | sort | xargs"), "HOME LANG PATH PWD TERM\n");
     assert_eq!(shell("cd /proc/sys/net/ipv4; cat ip_forward conf/*/rp_filter | xargs"), "0 2 2 2\n");
 }

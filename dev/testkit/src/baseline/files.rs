@@ -9,9 +9,15 @@ use std::{env, fs, io};
 
 use rustix::mount::{MountFlags, mount, mount_bind_recursive};
 
-/// The directories in which the machine's own Docker, Podman, Avahi or Trunkline keep state, and their modes.
-const STATE_DIRECTORIES: [(&str, u32); 5] =
-    [("/dev/shm", 0o1777), ("/opt", 0o755), ("/root", 0o700), ("/var/lib", 0o755), ("/var/log", 0o755)];
+/// The directories in which the machine's own Docker, Podman, Avahi or Trunkline keep state or plugins, and their modes.
+const STATE_DIRECTORIES: [(&str, u32); 6] = [
+    ("/dev/shm", 0o1777),
+    ("/opt", 0o755),
+    ("/root", 0o700),
+    ("/usr/local", 0o755),
+    ("/var/lib", 0o755),
+    ("/var/log", 0o755),
+];
 
 /// The entries of the machine's /etc that are part of the programs in /usr. A test host gets a copy of them.
 const PROGRAM_FILES: &[&str] = &[
@@ -79,6 +85,12 @@ pub(crate) fn apply() -> io::Result<()> {
     Ok(())
 }
 
+/// Lets the host resolve its own name, as Debian's installer does. Call this after [`apply`].
+pub(crate) fn set_hostname(name: &str) -> io::Result<()> {
+    let hosts = fs::read_to_string("/etc/hosts")?;
+    fs::write("/etc/hosts", format!("{hosts}127.0.1.1 {name}\n"))
+}
+
 /// A directory of the machine that an empty file system has replaced.
 struct Hidden<'a> {
     directory: &'a Path,
@@ -123,9 +135,13 @@ fn own_paths() -> BTreeSet<PathBuf> {
     paths.extend(env::current_dir());
     paths.extend(env::current_exe());
     for (name, value) in env::vars_os() {
-        if ["CARGO", "PATH", "RUSTUP_", "TRUNKLINE_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
-            paths.extend(env::split_paths(&value));
+        if ["CARGO", "RUSTUP_", "TRUNKLINE_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            paths.push(value.into());
         }
+    }
+    // These are the only programs that the tests take from the user's search path.
+    for directory in env::split_paths(&env::var_os("PATH").unwrap_or_default()) {
+        paths.extend(["consul", "node"].map(|name| directory.join(name)).into_iter().filter(|path| path.exists()));
     }
 
     let resolved: Vec<_> = paths.iter().filter_map(|path| path.canonicalize().ok()).collect();

@@ -49,7 +49,7 @@ impl Host {
     pub fn new(name: &str) -> Result<Self, Error> {
         let namespace = Sandbox::new()?;
         let netlink = Netlink::open_in(&namespace)?;
-        let mounts = Mounts::new(&namespace)?;
+        let mounts = Mounts::new(&namespace, name)?;
         let host = Self { name: name.to_owned(), namespace, mounts, netlink, setup: Mutex::default() };
         host.set_defaults()?;
         Ok(host)

@@ -290,7 +290,8 @@ fn keep_usable(
         match step(&installed, changes, report) {
             Ok(()) => usable.push(installed),
             Err(Error::Setup { code: ErrorCode::RuntimeUnavailable, message }) => {
-                report.warnings.push(message.clone());
+                let product = installed.runtime.kind().product_name();
+                report.warnings.push(format!("{product} was left unchanged: {message}"));
                 unusable.push(message);
                 if let Err(error) = changes.undo_runtime(&installed.runtime) {
                     output::warn(&error.to_string());
