@@ -153,10 +153,14 @@ mod tests {
             socket: "/run/x.sock".into(),
             source: io::Error::from_raw_os_error(errno),
         };
+        // The command depends on whether this machine has the package.
+        let start = model::Installation::detect(Path::exists).restart_command("trunkline");
         assert_eq!(
             unreachable(2).to_string(),
-            "failed to connect to the daemon at /run/x.sock: No such file or directory; hint: start the daemon with \
-             `trunkline daemon`"
+            format!(
+                "failed to connect to the daemon at /run/x.sock: No such file or directory; \
+                 hint: start the daemon with `{start}`"
+            )
         );
         assert_eq!(
             unreachable(13).to_string(),

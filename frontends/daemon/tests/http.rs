@@ -383,10 +383,14 @@ fn client_reconnects_after_daemon_restart() {
 #[test]
 fn connect_error_suggests_starting_the_daemon() {
     let error = Client::connect(Path::new("/nonexistent/s")).unwrap_err().to_string();
+    // The command depends on whether this machine has the package.
+    let start = model::Installation::detect(Path::exists).restart_command("trunkline");
     assert_eq!(
         error,
-        "failed to connect to the daemon at /nonexistent/s: No such file or directory; hint: start the daemon with \
-         `trunkline daemon`"
+        format!(
+            "failed to connect to the daemon at /nonexistent/s: No such file or directory; \
+             hint: start the daemon with `{start}`"
+        )
     );
 }
 
