@@ -8,6 +8,7 @@ mod upstreams;
 
 use testkit::{DnsServer, Host, Output, Process, TestDaemon, until};
 
+use self::fixture::{Behavior, Upstream};
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::host::{TestHost, lan};
 
@@ -28,7 +29,8 @@ fn parse_answer(output: &Output) -> String {
 fn names_resolve_within_attached_networks() {
     let (_switch, host, _other) = lan();
     let mut fixture = TestHost::start(&host);
-    let mut server = DnsServer::start(&fixture.daemon, &["--server", "192.0.2.1"]).unwrap();
+    let upstream = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
+    let mut server = DnsServer::start(&fixture.daemon, &["--server", "127.0.0.1"]).unwrap();
     fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 lan");
     fixture.create("-o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
     fixture.ok("run -d --net lan --ip 192.168.1.20 --name web sleep 3600");
@@ -42,14 +44,18 @@ fn names_resolve_within_attached_networks() {
         ("web", "-x 192.168.1.20", "web.lan.internal."),
         ("web", "-t AAAA web", "NOERROR"),
         ("web", "nobody.internal", "NXDOMAIN"),
-        ("web", "db.back.internal", "SERVFAIL"),
-        ("web", "db.missing.internal", "SERVFAIL"),
+        ("web", "db.back.internal", "NXDOMAIN"),
+        ("web", "db.missing.internal", "NXDOMAIN"),
         // A container on both networks resolves names from both.
         ("both", "db", "10.9.0.30"),
         ("both", "web", "192.168.1.20"),
         ("db", "primary.back", "10.9.0.30"),
     ] {
         assert_eq!(dig(&fixture.daemon, from, question), expected, "{from}: {question}");
+    }
+    // A network that the container is not on looks like one that does not exist.
+    for name in ["db.back.internal", "db.missing.internal"] {
+        assert!(upstream.queries(name) > 0, "{name} was not forwarded");
     }
     // Resolve through glibc and through BusyBox's own resolver.
     assert!(fixture.ok("exec both getent ahostsv4 web").starts_with("192.168.1.20 "));
