@@ -139,16 +139,6 @@ pub(crate) fn search(options: &[String], pattern: &str) -> Result<Vec<String>, E
     Ok(found.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
 }
 
-/// Returns whether the package lists contain `package`.
-pub(crate) fn exists(package: &str) -> bool {
-    process::command("apt-cache")
-        .args(["show", package])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
-}
-
 /// Returns the URLs of this machine's main and security mirrors. Defaults to deb.debian.org.
 pub(crate) fn mirrors() -> (String, String) {
     let mut mirrors = ("http://deb.debian.org/debian/".to_owned(), "http://deb.debian.org/debian-security/".to_owned());

@@ -28,6 +28,9 @@ pub(crate) const ROUTER: List = &[
 pub(crate) const RUNTIMES: List = &[("dockerd", "docker.io"), ("containerd", "containerd"), ("podman", "podman")];
 /// Debian 13 moved the client out of docker.io, so it can be missing after [`RUNTIMES`] only there.
 pub(crate) const DOCKER_CLIENT: List = &[("docker", "docker-cli")];
+/// Installing QEMU fails on a machine that has a part of it from backports, such as `qemu-utils`.
+pub(crate) const QEMU: List = &[("qemu-system-x86_64", "qemu-system-x86")];
+pub(crate) const QEMU_ARM: List = &[("qemu-system-aarch64", "qemu-system-arm")];
 
 /// Unpacks the packages whose programs are missing, with the dependencies that this machine lacks.
 pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
@@ -57,6 +60,17 @@ pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
 pub(crate) fn busybox() -> Result<PathBuf, Error> {
     unpack(&[BUSYBOX])?;
     Ok(installed("busybox").unwrap_or(root()?.join("usr/bin/busybox")))
+}
+
+/// Returns the absolute `path` if this machine has that file, or else the path of its unpacked copy, if there is one.
+pub(crate) fn locate(path: &str) -> Option<PathBuf> {
+    let unpacked = root().ok()?.join(path.trim_start_matches('/'));
+    [PathBuf::from(path), unpacked].into_iter().find(|file| file.exists())
+}
+
+/// Returns the `LD_LIBRARY_PATH` that an unpacked program needs outside [`crate::lab::wrap`].
+pub(crate) fn library_path() -> Result<PathBuf, Error> {
+    Ok(root()?.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH)))
 }
 
 /// Returns this machine's own `program`, if the tests can use it.

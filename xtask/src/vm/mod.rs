@@ -18,7 +18,8 @@ pub(crate) use guest::Output;
 pub(crate) use qemu::steady_cpu;
 
 use crate::error::Error;
-use crate::{apt, lab, probe, process, setup, sudo};
+use crate::setup::services;
+use crate::{lab, probe, process, setup, sudo};
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
@@ -203,18 +204,11 @@ fn install_programs() -> Result<(), Error> {
     if !cfg!(target_arch = "x86_64") {
         return Err(Error::Usage("the virtual machine requires an x86_64 host".to_owned()));
     }
-    let mut missing = Vec::new();
-    for (program, package) in
-        [("qemu-system-x86_64", "qemu-system-x86"), ("modprobe", "kmod"), ("ip", "iproute2"), ("xz", "xz-utils")]
-    {
-        if process::find(program).is_none() {
-            missing.push(package);
-        }
-    }
+    setup::packages::install(&[&[("modprobe", "kmod"), ("ip", "iproute2"), ("xz", "xz-utils")]])?;
+    services::unpack(&[services::QEMU, services::BUSYBOX])?;
+    // virtiofsd is part of QEMU in Debian 12 and a separate package since Debian 13.
     if share::server().is_none() {
-        // virtiofsd is part of QEMU in Debian 12 and a separate package since Debian 13.
-        missing.push(if apt::exists("virtiofsd") { "virtiofsd" } else { "qemu-system-common" });
+        services::unpack(&[&[("virtiofsd", "virtiofsd")]])?;
     }
-    setup::services::busybox()?;
-    apt::install(&missing)
+    Ok(())
 }

@@ -8,6 +8,7 @@ use super::kernel::Kernel;
 use super::{Accel, Job, share};
 use crate::error::Error;
 use crate::process;
+use crate::setup::services;
 
 /// The CPU model that TCG emulates.
 const CPU_MODEL: &str = "Nehalem,+rdrand,+aes,+pclmulqdq,-cx16";
@@ -52,7 +53,11 @@ fn kvm_runs_stock_kernels() -> bool {
 /// Starts qemu. Its three serial ports connect to the sockets `out`, `err` and `ctl` of the run's directory.
 pub(super) fn start(job: &Job, kernel: &Kernel, run: &RunDir, accel: Accel) -> Result<KillOnDrop, Error> {
     let mut command = share::with_parent_death_signal();
-    command.arg("qemu-system-x86_64").args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
+    let program = services::locate("/usr/bin/qemu-system-x86_64").unwrap_or_else(|| "qemu-system-x86_64".into());
+    command.arg(program).env("LD_LIBRARY_PATH", services::library_path()?);
+    // An unpacked QEMU looks only beside itself, but this machine may already have the firmware.
+    command.args(["-L", "/usr/share/qemu", "-L", "/usr/share/seabios"]);
+    command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
     machine(&mut command, job, accel);
     let append = format!(
         // norandmaps: QEMU 7.2 caches translated code by address, so ASLR makes it retranslate libc for each process

@@ -9,6 +9,7 @@ use super::files::RunDir;
 use super::qemu::KillOnDrop;
 use crate::error::Error;
 use crate::process;
+use crate::setup::services;
 
 /// The time limit for virtiofsd to create its socket.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +20,7 @@ const SERVERS: [&str; 3] = ["/usr/libexec/virtiofsd", "/usr/bin/virtiofsd", "/us
 
 /// Returns the path of virtiofsd, or `None` if it is not installed.
 pub(super) fn server() -> Option<PathBuf> {
-    SERVERS.iter().map(PathBuf::from).find(|path| path.exists())
+    SERVERS.into_iter().find_map(services::locate)
 }
 
 /// The guest's caching policy for a shared directory.
@@ -36,9 +37,9 @@ pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Resul
     let socket = run.file(name);
     let server = server().unwrap_or_else(|| SERVERS[0].into());
     let mut command = with_parent_death_signal();
-    command.arg(&server);
+    command.arg(&server).env("LD_LIBRARY_PATH", services::library_path()?);
     // Use the chroot sandbox, because the default namespace sandbox needs pivot_root, which fails on some hosts.
-    if server.starts_with("/usr/lib/qemu") {
+    if server.ends_with("lib/qemu/virtiofsd") {
         let cache = if matches!(cache, Cache::Always) { "cache=always" } else { "cache=none" };
         let source = format!("source={}", dir.display());
         command.arg(format!("--socket-path={}", socket.display()));
