@@ -57,6 +57,16 @@ pub(crate) fn rewrite_endpoint(cx: &Context, endpoint: &Endpoint, new_claims: &[
     Ok(())
 }
 
+/// Updates an endpoint whose addresses stay the same, also during an outage. The caller must hold the endpoint's lock.
+pub(crate) fn update_endpoint(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    let is_unwritten = cx.registry.lock().endpoints.written(&endpoint.id).is_none();
+    if is_unwritten || cx.records.outage().is_some() {
+        update_locally(cx, endpoint)
+    } else {
+        rewrite_endpoint(cx, endpoint, &[])
+    }
+}
+
 /// Updates an endpoint's names, labels or readiness on this host, and leaves the shared store to [`publish_endpoints`].
 /// The caller must hold the endpoint's lock.
 pub(crate) fn update_locally(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {

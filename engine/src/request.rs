@@ -29,7 +29,7 @@ pub(crate) struct EndpointRequest {
     pub(crate) ifname: Option<LinkName>,
     pub(crate) owner: Option<Owner>,
     /// See [`Endpoint::exposed`].
-    pub(crate) exposed: Option<Runtime>,
+    pub(crate) exposed: Option<model::ExposedTarget>,
     pub(crate) routes: Option<Vec<EndpointRoute>>,
     pub(crate) namespace_routes: Vec<NamespaceRoute>,
     pub(crate) options: EndpointOptions,

@@ -128,10 +128,12 @@ pub(crate) fn download(package: &str) -> Result<(), Error> {
     download_into(&install()?, package)
 }
 
-/// Returns the root file system with the latest runtimes, and downloads aardvark-dns for the benchmark to unpack.
+/// Returns the root file system with the latest runtimes, and downloads the programs that the benchmark unpacks.
 pub(crate) fn for_benchmark() -> Result<PathBuf, Error> {
     let rootfs = newest()?;
-    download_into(&rootfs, "aardvark-dns")?;
+    for package in ["aardvark-dns", "caddy", "nginx"] {
+        download_into(&rootfs, package)?;
+    }
     Ok(rootfs)
 }
 

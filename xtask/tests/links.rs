@@ -121,7 +121,7 @@ fn each_security_promise_names_existing_tests_and_has_no_footnote() {
     let page = fs::read_to_string(repository().join("SECURITY.md")).unwrap();
     let section = page.split("\n## ").find(|section| section.starts_with("Promises")).unwrap();
     let promises: Vec<&str> = section.split(". **").skip(1).collect();
-    assert_eq!(promises.len(), 4);
+    assert_eq!(promises.len(), 5);
     assert_tested(&promises);
     for mark in ["¹", "[^"] {
         assert!(!page.contains(mark), "{mark}");

@@ -338,8 +338,9 @@ fn unreachable_server<'a>(case: &'a Case<'a>, source: &Side<'a>, server: IpAddr,
     let is_private_server = source.site.as_ref().is_none_or(|site| !dns::host_uses(case, &site.host, server));
     let destination = Side { is_private_server, ..find_owner(case, server, source) };
     let to = SocketAddr::new(server, plan::dns::PORT);
-    let mut steps =
-        Path { source: source.clone(), destination, protocol: Protocol::Udp, from: None, to }.test(case).steps;
+    let mut steps = Path { source: source.clone(), destination, protocol: Protocol::Udp, from: None, to, entry: None }
+        .test(case)
+        .steps;
 
     let Some(last) = steps.last_mut().filter(|last| last.status != Status::Ok) else { return vec![step] };
     let is_server_down =

@@ -319,7 +319,7 @@ impl Inventory {
         }
 
         for endpoint in &side.endpoints {
-            if self.network(&endpoint.network_id).is_some_and(|network| network.settings.guards(&endpoint.container)) {
+            if self.network(&endpoint.network_id).is_some_and(|network| endpoint.is_guarded(network)) {
                 spaces.push(Space::Guard(endpoint.id.clone()));
             }
         }
@@ -359,6 +359,9 @@ impl Inventory {
         let host = self.host_name(&site.host);
         match site.space {
             Space::Host => host,
+            Space::Container(ref id) if self.endpoints().any(|it| it.id == *id && it.exposed.is_some()) => {
+                format!("the exposed address of {}", place.container.unwrap_or(host))
+            }
             Space::Container(_) | Space::Unmanaged(..) => place.container.unwrap_or(host),
             Space::Guard(_) => format!("the guard of {}", place.container.unwrap_or(host)),
             Space::Overlay(_) => format!("overlay {} on {host}", place.network.unwrap_or_default()),

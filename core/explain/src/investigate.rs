@@ -7,6 +7,7 @@ use crate::containers::{self, Found, ports};
 use crate::destination::{Candidate, Destination, Search, find_owner, validate};
 use crate::floating::Floating;
 use crate::inventory::{Inventory, Side};
+use crate::lan::exposed::Exposed;
 use crate::observation::Space;
 use crate::path::{Path, Tested};
 use crate::query::Observer;
@@ -66,7 +67,8 @@ fn investigate<'a>(case: &'a Case<'a>, request: &Request) -> Result<Report, Erro
     let (source, from) = find_source(case, &request.source)?;
     let source = without_exposed(case, source, from)?;
     let unresolved = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), target.port);
-    let path = Path { source, destination: Side::outside(name), protocol: target.protocol, from, to: unresolved };
+    let path =
+        Path { source, destination: Side::outside(name), protocol: target.protocol, from, to: unresolved, entry: None };
     let stop = |steps| Ok(verdict::report(case, &path, name, Tested { steps, verified: false }));
 
     if let Some(step) = source_obstacle(case, &path.source, name) {
@@ -143,11 +145,12 @@ fn follow<'a>(
 
     let addressed_host = path.destination.site.clone().filter(|site| site.space == Space::Host);
     select_endpoints(case, path);
-    let result = match path.source.site {
-        Some(_) => path.test(case),
-        None if case.is_from_lan => lan::test(case, path),
-        None => from_outside(case, path)?,
-    };
+    if let Some(exposed) = Exposed::find(path) {
+        let result = exposed.test(case, path, |path| test(case, path))?;
+        steps.extend(result.steps);
+        return Ok(Tested { steps, verified: result.verified });
+    }
+    let result = test(case, path)?;
 
     if let Some(symptom) = result.steps.iter().find(|step| step.status == Status::Failed)
         && let Some(step) = containers::gone(case, &path.destination, symptom)
@@ -170,6 +173,15 @@ fn follow<'a>(
         steps.extend(web::test(case, path, url));
     }
     Ok(Tested { steps, verified: result.verified })
+}
+
+/// Tests a path in the way that its source allows.
+fn test<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Result<Tested, Error> {
+    match path.source.site {
+        Some(_) => Ok(path.test(case)),
+        None if case.is_from_lan => Ok(lan::test(case, path)),
+        None => from_outside(case, path),
+    }
 }
 
 fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAddr>), Error> {
@@ -212,8 +224,8 @@ fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAd
     Ok((side, None))
 }
 
-/// Removes the endpoints that only reply from a source.
-fn without_exposed<'a>(case: &Case<'a>, mut source: Side<'a>, from: Option<IpAddr>) -> Result<Side<'a>, Error> {
+/// Replaces an exposed address, which only replies, with its container or its host.
+fn without_exposed<'a>(case: &Case<'a>, source: Side<'a>, from: Option<IpAddr>) -> Result<Side<'a>, Error> {
     let Some(exposed) = source.endpoints.iter().find(|endpoint| endpoint.exposed.is_some()) else { return Ok(source) };
     if let Some(address) = exposed.ips().find(|own| Some(*own) == from) {
         let hint = format!("use the name {}", source.name);
@@ -222,9 +234,11 @@ fn without_exposed<'a>(case: &Case<'a>, mut source: Side<'a>, from: Option<IpAdd
         )));
     }
 
-    source.runtime = containers::details(case, &source);
-    source.endpoints.retain(|endpoint| endpoint.exposed.is_none());
-    Ok(source)
+    match containers::details(case, &source) {
+        Some(found) => Ok(found.side(case)),
+        None if exposed.runtime().is_none() => Ok(case.inventory.host(&exposed.host)),
+        None => Err(Error::NotFound(format!("container {} not found; hint: check that it is running", source.name))),
+    }
 }
 
 /// Returns the only running container among those that match `name`, or else a stopped one.

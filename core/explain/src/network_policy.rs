@@ -155,7 +155,7 @@ fn evaluate_side<'a>(
 ) -> Option<Decision<'a>> {
     let inventory = case.inventory;
     let owner = own.and_then(|own| side.endpoints.iter().copied().find(|endpoint| has_address(endpoint, own)));
-    let endpoint = owner.or(side.endpoint().filter(|endpoint| endpoint.exposed.is_none()))?;
+    let endpoint = owner.or(side.endpoint()).filter(|endpoint| endpoint.exposed.is_none())?;
     if direction == Direction::Egress && port == plan::dns::PORT && endpoint.name_servers.contains(&other) {
         return None;
     }

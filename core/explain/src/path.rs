@@ -26,6 +26,8 @@ pub(crate) struct Path<'a> {
     /// The source address, or `None` to let the kernel choose it.
     pub(crate) from: Option<IpAddr>,
     pub(crate) to: SocketAddr,
+    /// The exposed address that `to` is, if the request passes its namespace on the way to `destination`.
+    pub(crate) entry: Option<Side<'a>>,
 }
 
 #[derive(Default)]
@@ -66,7 +68,9 @@ impl<'a> Path<'a> {
     /// Returns the request's leg.
     fn leg<'b>(&'b self, case: &'b Case<'b>, round: &'b Round, trail: &'b [Hop<'b>]) -> Leg<'b> {
         let from = &self.source;
-        let to = &self.destination;
+        // Until the request has reached an exposed address, that is what must receive it.
+        let is_ahead = |entry: &&Side<'_>| trail.iter().all(|hop| Some(hop.at.site) != entry.site.as_ref());
+        let to = self.entry.as_ref().filter(is_ahead).unwrap_or(&self.destination);
         let origin = self.source.site.as_ref();
         Leg { case, round, direction: Direction::Request, from, to, origin, flow: round.flow, trail }
     }
@@ -181,11 +185,19 @@ impl<'a> Path<'a> {
             steps.push(firewall_block(case, round).unwrap_or(step.with_fix(fix)).with_direction(Direction::Reply));
         }
         if self.source.site.is_none()
-            && let Some(step) = diagnose::beyond_simulation(&reply)
+            && let Some(step) = diagnose::beyond_simulation(&self.leaving(&reply))
         {
             steps.push(step.with_direction(Direction::Reply));
         }
         *outcome == Outcome::Completed && self.source.site.is_some()
+    }
+
+    /// Returns the part of a `reply` that starts at the address that was asked.
+    fn leaving<'b>(&'b self, reply: &Leg<'b>) -> Leg<'b> {
+        let Some(entry) = &self.entry else { return *reply };
+        let origin = entry.site.as_ref();
+        let start = reply.trail.iter().position(|hop| Some(hop.at.site) == origin && hop.seen.outgoing);
+        Leg { from: entry, origin, trail: &reply.trail[start.unwrap_or(reply.trail.len())..], ..*reply }
     }
 
     /// Repeats a working probe on other flows, and returns whether all get a reply. If one that fails can be watched,
@@ -270,7 +282,7 @@ impl<'a> Path<'a> {
         let owner = containers::locate(case, &arrival.at.site.host, to.ip());
         let destination = owner.unwrap_or_else(|| Side::outside(to.ip()));
 
-        let onward = Path { source, destination, protocol: self.protocol, from: None, to }.test(case);
+        let onward = Path { source, destination, protocol: self.protocol, from: None, to, entry: None }.test(case);
         tested.steps.extend(onward.steps);
         tested.verified = onward.verified;
     }

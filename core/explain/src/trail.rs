@@ -45,7 +45,7 @@ pub(crate) fn of_class<'a>(round: &'a Round, origin: Option<&Site>, class: Class
 }
 
 fn extend(round: &Round, hops: &[Hop<'_>], trail: &mut Vec<usize>, best: &mut Vec<usize>, visits: &mut usize) {
-    if trail.len() > best.len() {
+    if trail.len() > best.len() || (trail.len() == best.len() && detours(hops, trail) < detours(hops, best)) {
         best.clone_from(trail);
     }
 
@@ -58,6 +58,13 @@ fn extend(round: &Round, hops: &[Hop<'_>], trail: &mut Vec<usize>, best: &mut Ve
             trail.pop();
         }
     }
+}
+
+/// Counts the times that `trail` leaves a namespace and returns to it unseen. The request for an exposed address arrives
+/// on the parent twice, so its sightings can also be chained in the wrong order, with such a detour.
+fn detours(hops: &[Hop<'_>], trail: &[usize]) -> usize {
+    let pairs = trail.windows(2).map(|pair| (hops[pair[0]], hops[pair[1]]));
+    pairs.filter(|(from, to)| from.seen.outgoing && !to.seen.outgoing && from.at.site == to.at.site).count()
 }
 
 fn can_follow(round: &Round, from: Hop<'_>, to: Hop<'_>) -> bool {
@@ -75,6 +82,10 @@ fn can_follow(round: &Round, from: Hop<'_>, to: Hop<'_>) -> bool {
     }
 
     match (from.seen.outgoing, to.seen.outgoing) {
+        // A filter hands these packets to the parent interface.
+        (false, _) if a.link.name == plan::exposed::HOST_LINK => {
+            a.site == b.site && !to.seen.outgoing && from.order < to.order
+        }
         (false, false) => is_master(a, b) || (b.link.kind != "veth" && is_lower(b, a)),
         (false, true) => {
             let stays_on_bridge = a.link.port.is_none() || a.link.master == b.link.master;

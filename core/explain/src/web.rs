@@ -1,11 +1,11 @@
 //! Tests whether the server behind a URL responds in the URL's protocol, once the path to it works.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use model::web::{Scheme, WebPort};
 
 use crate::case::Case;
-use crate::inventory::Side;
+use crate::inventory::{Side, Site};
 use crate::path::Path;
 use crate::query::{Action, Answer, WebResponse};
 use crate::url::Url;
@@ -15,7 +15,14 @@ use crate::{Cause, Direction, Status, Step, StepKind, containers, remedy};
 pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> {
     let side = &path.destination;
     let site = side.site.as_ref().filter(|site| site.space.is_container())?;
-    let greet = |host| match case.act(site, Action::Greet { server: path.to, host })? {
+    ask(case, side, (site, path.to), case.inventory.socket_behind(side, path.protocol, path.to).port(), url)
+}
+
+/// Sends a request for `url` to a `server` in its own namespace. It leads to `port` of `side`.
+pub(crate) fn ask(case: &Case<'_>, side: &Side<'_>, server: (&Site, SocketAddr), port: u16, url: &Url) -> Option<Step> {
+    let (sender, server) = server;
+    let site = side.site.as_ref()?;
+    let greet = |host| match case.act(sender, Action::Greet { server, host })? {
         Answer::Web(response) => Some(response),
         _ => None,
     };
@@ -28,7 +35,6 @@ pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> 
     }
 
     let name = &side.name;
-    let port = case.inventory.socket_behind(side, path.protocol, path.to).port();
     let fail = |cause, problem: &str| {
         let summary = format!("The server on port {port} of {name} {problem}");
         Step::failed(StepKind::Process, cause, case.place(site), summary)

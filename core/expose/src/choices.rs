@@ -1,13 +1,12 @@
-//! The record of which services the user has chosen to expose, and how requests change it.
+//! The record of which services the user has chosen to expose.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::mdns::SUFFIX;
-use model::web::{self, UrlSettings};
+use model::web::{UrlSettings, WebPort};
+use model::{Endpoint, PublishedPorts};
 use serde::{Deserialize, Serialize};
 
-use crate::view::ExposeRequest;
-use crate::{Container, Decision, Lan, Service, Skip, plan};
+use crate::{Container, Decision, Service};
 
 /// The network that `trunkline setup` creates.
 pub const DEFAULT_NETWORK: &str = "lan";
@@ -27,8 +26,27 @@ pub struct Choices {
     pub chosen: BTreeMap<String, UrlSettings>,
     /// The exceptions to `all` and to the chosen projects. A container without a project is also listed by its ID.
     pub excluded: BTreeSet<String>,
+    /// The web ports that the user had named for the `excluded` services. No other service gets them.
+    pub excluded_ports: BTreeMap<String, u16>,
+    /// The ports of the host that the user has named, by name.
+    pub ports: BTreeMap<String, WebPort>,
+    /// The latest container of each service that has had an address. Its lease is kept under that name.
+    pub containers: BTreeMap<String, String>,
+    /// Whether the DHCP server seemed to have no address left. No service gets its first one until the next request.
+    pub is_pool_full: bool,
     /// The name that each service got when it was first exposed. Bookmarks depend on it.
     pub names: BTreeMap<String, String>,
+    /// The ports of the services that share another container's network. They stay theirs during an update.
+    pub sidecars: BTreeMap<String, SidecarPorts>,
+}
+
+/// The ports that another container publishes for a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SidecarPorts {
+    /// The name of that container.
+    pub owner: String,
+    /// The service's share of its ports.
+    pub ports: Vec<PublishedPorts>,
 }
 
 /// The way in which the choices cover a container.
@@ -41,28 +59,54 @@ pub(crate) enum Selection {
     Named,
 }
 
-/// The reason that a request was rejected.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A target matches nothing.
-    #[error("container, service or project {0} not found; hint: list them with `trunkline expose --all --dry-run`")]
-    NotFound(String),
-    /// A target or a flag cannot be used.
-    #[error("{0}")]
-    Invalid(String),
-}
-
 impl Default for Choices {
     fn default() -> Self {
         let network = DEFAULT_NETWORK.to_owned();
-        Self { network, all: false, chosen: BTreeMap::new(), excluded: BTreeSet::new(), names: BTreeMap::new() }
+        Self {
+            network,
+            all: false,
+            chosen: BTreeMap::new(),
+            excluded: BTreeSet::new(),
+            excluded_ports: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            containers: BTreeMap::new(),
+            is_pool_full: false,
+            names: BTreeMap::new(),
+            sidecars: BTreeMap::new(),
+        }
     }
 }
 
 impl Choices {
     /// Returns whether nothing is to be exposed.
     pub fn is_empty(&self) -> bool {
-        !self.all && self.chosen.is_empty()
+        !self.all && self.chosen.is_empty() && self.ports.is_empty()
+    }
+
+    /// Returns whether the service `key` may ask for an address.
+    pub fn may_take_address(&self, key: &str) -> bool {
+        !self.is_pool_full || self.containers.contains_key(key)
+    }
+
+    /// Returns whether the user has withdrawn the service `key`, as far as that shows without its container.
+    pub(crate) fn is_undone(&self, key: &str) -> bool {
+        if let Some(name) = key.strip_prefix(':') {
+            return !self.ports.contains_key(name);
+        }
+        let project = key.split_inclusive('/').next().unwrap_or(key);
+        let is_excluded = self.excluded.contains(key) || self.excluded.contains(project);
+        self.is_empty() || (is_excluded && !self.chosen.contains_key(key))
+    }
+
+    /// Returns whether a label or `--undo` refuses `container`, whose namespace belongs to `owner`.
+    pub(crate) fn leaves_out(&self, container: &Container, owner: &Container) -> bool {
+        container.has_opted_out() || owner.has_opted_out() || self.selection(container, owner) == Selection::Excluded
+    }
+
+    /// Returns the port that the user has named for `container`, even if it was excluded since.
+    pub(crate) fn port_of(&self, container: &Container) -> Option<u16> {
+        let before_undo = self.excluded_ports.get(&container.key()).copied();
+        before_undo.or(self.settings_of(container).unwrap_or_default().port)
     }
 
     /// Applies the most specific choice about `container`, whose namespace belongs to `owner`.
@@ -98,6 +142,32 @@ impl Choices {
         self.names.iter().chain(chosen).any(|(key, held)| held == name && key.contains('/') && *key != container.key())
     }
 
+    /// Records the containers of the exposed `endpoints`.
+    pub fn remember_containers<'a>(&mut self, endpoints: impl IntoIterator<Item = &'a Endpoint>) {
+        if self.containers.len() > MAX_NAMES {
+            self.containers.retain(|key, _| self.names.contains_key(key) || self.chosen.contains_key(key));
+        }
+        for endpoint in endpoints {
+            if let Some(target) = &endpoint.exposed {
+                self.containers.insert(target.service.clone(), endpoint.display_name());
+            }
+        }
+    }
+
+    /// Records the ports of the `services` that share another container's network.
+    pub fn remember_sidecars(&mut self, services: &[Service]) {
+        if self.sidecars.len() > MAX_NAMES {
+            self.sidecars.clear();
+        }
+        for service in services.iter().filter(|service| service.pid.is_some() && !service.container.is_one_off()) {
+            let key = service.container.key();
+            match service.behind.clone().filter(|_| !service.published.is_empty()) {
+                Some(owner) => self.sidecars.insert(key, SidecarPorts { owner, ports: service.published.clone() }),
+                None => self.sidecars.remove(&key),
+            };
+        }
+    }
+
     /// Records the guessed names of the `services` that are exposed and running.
     pub fn remember_names(&mut self, services: &[Service]) {
         for service in services.iter().filter(|service| service.decision == Decision::Expose && service.pid.is_some()) {
@@ -113,160 +183,4 @@ impl Choices {
             self.names.retain(|key, _| present.contains(key));
         }
     }
-
-    /// Returns the choices after `request`, and the IDs of the containers that it concerns.
-    ///
-    /// # Errors
-    /// Fails if a target is unknown or ambiguous, or cannot be exposed as requested.
-    pub fn apply(
-        &self,
-        request: &ExposeRequest,
-        containers: &[Container],
-        lan: &Lan,
-    ) -> Result<(Self, BTreeSet<String>), Error> {
-        let flags = validate(request)?;
-        let mut next = if request.all && request.undo { Self::default() } else { self.clone() };
-        next.all |= request.all && !request.undo;
-        if let Some(network) = &request.network {
-            next.network.clone_from(network);
-        }
-
-        let before = plan(containers, self, lan);
-        let mut concerned = BTreeSet::new();
-        if request.all {
-            concerned.extend(containers.iter().map(|container| container.id.clone()));
-        }
-        for target in &request.targets {
-            let key = self.resolve(target, &before, request.undo)?;
-            concerned.extend(members(&key, &before).iter().map(|service| service.container.id.clone()));
-            if request.undo {
-                next.remove(&key);
-                // Renaming such a container changes its key.
-                next.excluded.extend(containers.iter().filter(|it| it.name == key).map(|it| it.id.clone()));
-            } else {
-                next.add(&key, &flags, containers, lan)?;
-            }
-        }
-        Ok((next, concerned))
-    }
-
-    /// Returns the key for what the user typed. The narrowest meaning wins, so that nothing is exposed by accident.
-    fn resolve(&self, target: &str, services: &[Service], may_be_gone: bool) -> Result<String, Error> {
-        let name = target.strip_suffix(SUFFIX).unwrap_or(target);
-        let project = format!("{}/", target.trim_end_matches('/'));
-
-        let mut exact = BTreeSet::new();
-        let mut by_service = BTreeSet::new();
-        let mut by_project = BTreeSet::new();
-        let mut by_url = BTreeSet::new();
-        for Service { container, names, .. } in services {
-            if container.is_called(target) || container.key() == target {
-                exact.insert(container.key());
-            }
-            if container.service().is_some_and(|(_, service)| service == target) {
-                by_service.insert(container.key());
-            }
-            by_project.extend(container.project_key().filter(|key| *key == project));
-            if names.iter().any(|own| own == name) {
-                by_url.insert(container.key());
-            }
-        }
-        let is_meant = |key: &&String| **key == project || *key == target || key.ends_with(&format!("/{target}"));
-        let known: Vec<&String> = self.chosen.keys().chain(self.names.keys()).filter(|_| may_be_gone).collect();
-        let mut recorded: BTreeSet<String> = known.iter().copied().filter(is_meant).cloned().collect();
-        if recorded.is_empty() && known.iter().any(|key| key.starts_with(&project)) {
-            recorded.insert(project.clone());
-        }
-
-        let keys = [exact, by_service, by_project, by_url, recorded].into_iter().find(|keys| !keys.is_empty());
-        match &Vec::from_iter(keys.unwrap_or_default())[..] {
-            [] => Err(Error::NotFound(target.to_owned())),
-            [key] => Ok(key.clone()),
-            keys => Err(Error::Invalid(format!("{target} is ambiguous; hint: use {}", keys.join(" or ")))),
-        }
-    }
-
-    fn remove(&mut self, key: &str) {
-        let is_covered = |other: &String| other == key || (is_project(key) && other.starts_with(key));
-        self.chosen.retain(|other, _| !is_covered(other));
-        self.names.retain(|other, _| !is_covered(other));
-        self.excluded.retain(|other| !is_covered(other));
-        self.excluded.insert(key.to_owned());
-    }
-
-    fn add(&mut self, key: &str, flags: &UrlSettings, containers: &[Container], lan: &Lan) -> Result<(), Error> {
-        let before = plan(containers, self, lan);
-        let has_flags = *flags != UrlSettings::default();
-        let key = if has_flags && is_project(key) { only_service(key, &before)? } else { key.to_owned() };
-        if let Some(name) = &flags.name {
-            let mut others = before.iter().filter(|it| it.decision == Decision::Expose && it.container.key() != key);
-            if lan.names.contains(name) || others.any(|it| it.names.contains(name) || it.container.name == *name) {
-                return Err(Error::Invalid(format!("{name}{SUFFIX} is already in use; hint: choose another name")));
-            }
-        }
-
-        self.excluded.retain(|other| *other != key && !(is_project(&key) && other.starts_with(&key)));
-        let earlier = self.chosen.remove(&key).unwrap_or_default();
-        self.chosen.insert(key.clone(), flags.clone().or(earlier));
-
-        let after = plan(containers, self, lan);
-        let mut members = members(&key, &after);
-        // Flags apply to one container, so its sidecars do not count.
-        members.retain(|service| !has_flags || service.container.key() == key);
-        if members.iter().any(|service| service.decision == Decision::Expose) {
-            return Ok(());
-        }
-        let relevant = members.iter().min_by_key(|service| service.decision == Decision::Skip(Skip::NoPorts));
-        match relevant {
-            Some(Service { container, decision: Decision::Skip(reason), .. }) => {
-                let hint = if matches!(reason, Skip::UnknownSidecar(_)) { "; hint: name it with --port" } else { "" };
-                Err(Error::Invalid(format!("cannot expose {}: {reason}{hint}", container.name)))
-            }
-            _ => Err(Error::NotFound(key)),
-        }
-    }
-}
-
-fn is_project(key: &str) -> bool {
-    key.ends_with('/')
-}
-
-/// Returns the services that `key` covers, including their sidecars.
-fn members<'a>(key: &str, services: &'a [Service]) -> Vec<&'a Service> {
-    let owners = services.iter().filter(|service| service.container.key() == key);
-    let owners: Vec<&String> = owners.map(|service| &service.container.name).collect();
-    let is_member = |Service { container, behind, .. }: &&Service| {
-        container.key() == key
-            || container.project_key().as_deref() == Some(key)
-            || behind.as_ref().is_some_and(|owner| owners.contains(&owner))
-    };
-    services.iter().filter(is_member).collect()
-}
-
-/// Returns the key of the one service of `project` to which flags can apply.
-fn only_service(project: &str, services: &[Service]) -> Result<String, Error> {
-    let mut candidates = members(project, services);
-    if candidates.iter().any(|service| service.web.is_some()) {
-        candidates.retain(|service| service.web.is_some());
-    }
-    let keys: BTreeSet<String> = candidates.iter().map(|service| service.container.key()).collect();
-    match &Vec::from_iter(keys)[..] {
-        [key] => Ok(key.clone()),
-        keys => Err(Error::Invalid(format!("the flags apply to one service; hint: use {}", keys.join(" or ")))),
-    }
-}
-
-/// Returns the flags of a valid request.
-fn validate(request: &ExposeRequest) -> Result<UrlSettings, Error> {
-    let mut flags = request.url.clone();
-    if flags != UrlSettings::default() && (request.undo || request.targets.len() != 1) {
-        return Err(Error::Invalid("--name, --port and --scheme apply to exposing exactly one service".into()));
-    }
-    if request.all != request.targets.is_empty() {
-        return Err(Error::Invalid("name either containers, services or projects, or pass --all".into()));
-    }
-    if let Some(name) = &mut flags.name {
-        *name = web::parse_name("--name", name).map_err(|error| Error::Invalid(error.to_string()))?;
-    }
-    Ok(flags)
 }

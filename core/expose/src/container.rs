@@ -7,6 +7,9 @@ use model::{Labels, PortProtocol, PublishedPorts, Runtime, compose};
 /// The label with which a container opts out.
 pub(crate) const EXPOSE_LABEL: &str = "trunkline.expose";
 
+/// The label that Swarm gives the containers of its tasks.
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
+
 /// A container of Docker or of root's Podman.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
@@ -70,6 +73,16 @@ impl Container {
 
     pub(crate) fn is_one_off(&self) -> bool {
         self.labels.get(compose::ONE_OFF).is_some_and(|value| value == "True")
+    }
+
+    pub(crate) fn is_swarm_task(&self) -> bool {
+        self.labels.get(TASK_LABEL).is_some_and(|value| !value.starts_with(Labels::FROM_IMAGE))
+    }
+
+    /// Returns the name of its image, without the registry, the namespace and the tag.
+    pub(crate) fn program(&self) -> &str {
+        let last = self.image.rsplit('/').next().unwrap_or_default();
+        last.split([':', '@']).next().unwrap_or_default()
     }
 
     /// Returns whether its label opts out. Any value but `true` does, so that a typo exposes nothing.

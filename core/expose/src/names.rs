@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::web::{self, MAX_NAME_BYTES};
 
-use crate::{Choices, Container, Decision, Lan, Service};
+use crate::{Choices, Container, Decision, Lan, Service, host_ports};
 
 /// The words that describe a service's role instead of its application, starting with the most likely main service.
 #[rustfmt::skip]
@@ -25,7 +25,7 @@ pub(crate) fn assign(services: &mut [Service], choices: &Choices, lan: &Lan) {
         (service.decision != Decision::Expose, container.pid.is_none(), !is_namesake(container), container.key())
     });
 
-    let mut book = Book::default();
+    let mut book = Book(choices.ports.keys().map(|name| (host_ports::key(name), name.clone())).collect());
     for service in &eligible {
         if let Some(name) = choices.chosen.get(&service.container.key()).and_then(|flags| flags.name.as_ref()) {
             book.claim(&service.container, name);
@@ -64,7 +64,6 @@ pub(crate) fn assign(services: &mut [Service], choices: &Choices, lan: &Lan) {
 }
 
 /// The name of each service, by its key. Replicas share both.
-#[derive(Default)]
 struct Book(BTreeMap<String, String>);
 
 impl Book {

@@ -1,14 +1,15 @@
 //! Decides which containers get an endpoint, and with which ports.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use model::web::WebPort;
-use model::{Endpoint, Name, PublishedPorts};
+use model::{NetworkId, PortProtocol, PublishedPorts};
 
 use crate::choices::Selection;
 use crate::container::EXPOSE_LABEL;
 use crate::sidecars::Group;
-use crate::{Choices, Container, Namespace, names, ports};
+use crate::{Choices, Container, Listener, Namespace, host_ports, names, ports};
 
 /// The parts of the LAN network on this host that `trunkline expose` has not added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,6 +18,19 @@ pub struct Lan {
     pub containers: BTreeSet<String>,
     /// The names of those containers and of the host, without `.local`.
     pub names: BTreeSet<String>,
+    /// The network's ID, if it exists.
+    pub network: Option<NetworkId>,
+    /// The host's IPv4 addresses there.
+    pub addresses: BTreeSet<IpAddr>,
+    /// The host's sockets. They matter only for stopped services, and for containers on the host's network.
+    pub listeners: Vec<Listener>,
+}
+
+impl Lan {
+    /// Returns whether the host has `ports` open on the LAN, and an exposed address can lead to them.
+    pub(crate) fn reaches(&self, ports: &PublishedPorts) -> bool {
+        ports.protocol != PortProtocol::Sctp && ports.address.is_none_or(|address| self.addresses.contains(&address))
+    }
 }
 
 /// A container, and the endpoint that it should or could have.
@@ -32,20 +46,20 @@ pub struct Service {
     pub pid: Option<u32>,
     /// The name of the container whose namespace it shares.
     pub behind: Option<String>,
-    /// Whether any container in that namespace has `CAP_NET_ADMIN`, and so may run a VPN.
-    pub net_admin: bool,
+    /// Whether the user has left it out, with `--undo` or with a label.
+    pub is_left_out: bool,
     /// Its names without `.local`, starting with the one in its URL. Empty if it is skipped.
     pub names: Vec<String>,
     /// The port to which its URL leads.
     pub web: Option<WebPort>,
-    /// The runtime's mappings, which also apply on the new address.
+    /// The ports of the host that lead to it from the LAN.
     pub published: Vec<PublishedPorts>,
 }
 
 /// Whether a container gets an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// It gets one while it is running.
+    /// It gets one when it first runs.
     Expose,
     /// It would get one with `--all`.
     Offer,
@@ -56,17 +70,23 @@ pub enum Decision {
 /// The reason that a container gets no endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Skip {
-    /// It has no namespace of its own.
-    #[error("it uses the host's network")]
+    /// It has no mappings, and nothing else names its web port.
+    #[error("it uses the host's network, and its web port is unknown")]
     HostNetwork,
+    /// This port of the host is not its own.
+    #[error("another program has port {0} of the host")]
+    PortTaken(u16),
+    /// It has another name after each update.
+    #[error("it is a task of a Swarm service")]
+    SwarmTask,
     /// Its runtime has attached it to this network.
     #[error("it is already on network {0}")]
     OnLan(String),
     /// It has no mappings.
     #[error("it publishes no port")]
     NoPorts,
-    /// All of its mappings name an address.
-    #[error("it publishes its ports only on specific addresses, such as 127.0.0.1")]
+    /// All of its mappings name an address outside the LAN.
+    #[error("it publishes its ports only outside the LAN, such as on 127.0.0.1")]
     Private,
     /// Its sidecars are exposed instead.
     #[error("its ports belong to the containers that share its network")]
@@ -87,29 +107,21 @@ pub enum Skip {
     #[error("it was excluded with --undo")]
     Excluded,
     /// A flag or a label names this port.
-    #[error("it does not publish TCP port {0} on all of the host's addresses")]
+    #[error("it does not publish TCP port {0} on the LAN")]
     UnpublishedPort(u16),
     /// One of its labels has this error.
     #[error("{0}")]
     InvalidLabel(String),
 }
 
-impl Service {
-    /// Returns whether `endpoint` belongs to this service's container.
-    pub fn owns(&self, endpoint: &Endpoint) -> bool {
-        endpoint.container.id.as_ref().is_some_and(|id| id.as_str() == self.container.id)
-    }
-
-    /// Returns whether `endpoint` is exactly the one that the service should have now.
-    pub fn is_served_by(&self, endpoint: &Endpoint) -> bool {
-        self.decision == Decision::Expose
-            && self.owns(endpoint)
-            && endpoint.attachment.process.is_some_and(|process| Some(process.pid) == self.pid)
-            && endpoint.container.name == model::Container::field(&self.container.name)
-            && endpoint.aliases.iter().map(Name::as_str).eq(&self.names)
-            && endpoint.container.net_admin == self.net_admin
-            && endpoint.web_port() == self.web
-            && endpoint.published == self.published
+impl Skip {
+    /// Returns how the user can still give the container `name` a URL, if there is a way.
+    pub fn hint(&self, name: &str) -> Option<String> {
+        match self {
+            Self::HostNetwork | Self::UnknownSidecar(_) => Some(format!("run `trunkline expose {name} --port PORT`")),
+            Self::SwarmTask => Some("name its published port with `trunkline expose --name NAME --port PORT`".into()),
+            _ => None,
+        }
     }
 }
 
@@ -120,11 +132,14 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
     for container in containers {
         let group = Group::of(container, containers);
         let owner = group.owner;
-        let published = group.ports_of(container, choices);
+        let published = match owner.namespace {
+            Namespace::Host => host_ports::of_container(container, containers, choices, lan),
+            _ => group.ports_of(container, choices, lan),
+        };
         let selection = choices.selection(container, owner);
 
         let decided = check_attachable(container, owner, choices, lan)
-            .and_then(|()| choose_port(container, owner, &published, choices, selection));
+            .and_then(|()| choose_port(container, owner, &published, choices, lan));
         let (decision, web) = match decided {
             Ok(web) if selection == Selection::None => (Decision::Offer, web),
             Ok(web) => (Decision::Expose, web),
@@ -136,7 +151,7 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
             decision,
             pid: container.pid.and(owner.pid),
             behind: (owner.id != container.id).then(|| owner.name.clone()),
-            net_admin: group.has_net_admin(),
+            is_left_out: choices.leaves_out(container, owner),
             names: Vec::new(),
             web,
             published,
@@ -148,8 +163,8 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
 }
 
 fn check_attachable(container: &Container, owner: &Container, choices: &Choices, lan: &Lan) -> Result<(), Skip> {
-    if owner.namespace == Namespace::Host {
-        return Err(Skip::HostNetwork);
+    if container.is_swarm_task() {
+        return Err(Skip::SwarmTask);
     }
     if owner.networks.contains(&choices.network) || lan.containers.contains(&owner.id) {
         return Err(Skip::OnLan(choices.network.clone()));
@@ -169,18 +184,23 @@ fn choose_port(
     owner: &Container,
     published: &[PublishedPorts],
     choices: &Choices,
-    selection: Selection,
+    lan: &Lan,
 ) -> Result<Option<WebPort>, Skip> {
+    let selection = choices.selection(container, owner);
     if selection == Selection::Excluded {
         return Err(Skip::Excluded);
     }
     let settings = choices.settings_of(container).map_err(|error| Skip::InvalidLabel(error.to_string()))?;
 
+    let is_on_host = owner.namespace == Namespace::Host;
     let web = match settings.port {
+        Some(port) if is_on_host => Some(ports::find(published, port).ok_or(Skip::PortTaken(port))?),
+        None if is_on_host && published.is_empty() => return Err(Skip::HostNetwork),
+        None if is_on_host => ports::guess(published, &[container]),
         // A container on another LAN network needs the label too, but publishes nothing on the host.
         _ if owner.published.is_empty() => return Err(Skip::NoPorts),
         Some(port) => Some(ports::find(published, port).ok_or(Skip::UnpublishedPort(port))?),
-        None if owner.published.iter().all(|ports| ports.address.is_some()) => return Err(Skip::Private),
+        None if owner.published.iter().all(|ports| !lan.reaches(ports)) => return Err(Skip::Private),
         None if published.is_empty() && owner.id == container.id => return Err(Skip::OnlySidecars),
         None if published.is_empty() => return Err(Skip::UnknownSidecar(owner.name.clone())),
         None => ports::guess(published, &[container, owner]),
@@ -188,12 +208,14 @@ fn choose_port(
     if web.is_none() && selection != Selection::Named {
         return Err(Skip::NoWebPort);
     }
-    Ok(web.map(|web| ports::with_scheme(web, &settings)))
+    Ok(web.map(|web| ports::with_scheme(web, container, &settings)))
 }
 
 fn is_fault(decision: &Decision, selection: Selection) -> bool {
     match decision {
-        Decision::Skip(Skip::UnpublishedPort(_) | Skip::InvalidLabel(_)) => selection != Selection::None,
+        Decision::Skip(Skip::UnpublishedPort(_) | Skip::PortTaken(_) | Skip::InvalidLabel(_)) => {
+            selection != Selection::None
+        }
         Decision::Skip(Skip::HostNetwork | Skip::NoPorts | Skip::Private | Skip::UnknownSidecar(_)) => {
             selection == Selection::Named
         }

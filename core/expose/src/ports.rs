@@ -39,8 +39,9 @@ const OTHER_PROTOCOLS: &[&[u16]] = &[
 ];
 
 /// The ports that are a web server's elsewhere, but that these programs use for something else.
-const SIDE_PORTS: [(&str, &[u16]); 7] = [
-    ("gluetun", &[8888]),
+const SIDE_PORTS: [(&str, &[u16]); 8] = [
+    ("crafty", &[8123]),
+    ("gluetun", &[8000, 8888]),
     ("mosquitto", &[9001]),
     ("mqtt", &[9001]),
     ("omada", &[8843]),
@@ -49,28 +50,33 @@ const SIDE_PORTS: [(&str, &[u16]); 7] = [
     ("unifi", &[6789, 8080, 8843, 8880]),
 ];
 
+/// The images of proxies whose ports 80 and 443 serve only the names of other services.
+const PROXIES: [&str; 2] = ["nginx-proxy-manager", "traefik"];
+
 /// A port that may serve a web page. The least one is the most likely.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    /// Protocols for peers and logs listen on both TCP and UDP.
-    has_udp_twin: bool,
     scheme: Scheme,
     /// A port that the host already serves as 80 or 443 keeps that number.
     needs_new_mapping: bool,
     port: u16,
 }
 
-/// Returns the likely web port among the `published` ports of a container. `programs` run in its namespace.
+/// Returns the likely web port among the `published` ports of a container. `programs` are that container and the
+/// owner of its namespace.
 pub(crate) fn guess(published: &[PublishedPorts], programs: &[&Container]) -> Option<WebPort> {
     let mut candidates = Vec::new();
     for ports in published.iter().filter(|ports| ports.protocol == PortProtocol::Tcp && ports.count < MIN_POOL_SIZE) {
         for (host, port) in ports.host_ports().zip(ports.endpoint_ports()) {
-            if is_something_else(port, programs) {
+            // Protocols for peers and logs listen on both TCP and UDP. So does HTTPS, with HTTP/3.
+            let is_for_peers = port >= FIRST_USER_PORT
+                && Scheme::of_port(port) == Scheme::Http
+                && has_port(published, PortProtocol::Udp, port);
+            if is_for_peers || is_something_else(port, programs) {
                 continue;
             }
             let scheme = scheme_of(host, port);
-            let has_udp_twin = port >= FIRST_USER_PORT && has_port(published, PortProtocol::Udp, port);
-            candidates.push(Candidate { has_udp_twin, scheme, needs_new_mapping: host != scheme.default_port(), port });
+            candidates.push(Candidate { scheme, needs_new_mapping: host != scheme.default_port(), port });
         }
     }
     candidates.into_iter().min().map(|Candidate { port, scheme, .. }| WebPort { port, scheme })
@@ -85,9 +91,10 @@ pub(crate) fn find(published: &[PublishedPorts], wanted: u16) -> Option<WebPort>
     Some(WebPort { port, scheme: scheme_of(host, port) })
 }
 
-/// Applies the scheme that the user has chosen, if any.
-pub(crate) fn with_scheme(web: WebPort, settings: &UrlSettings) -> WebPort {
-    WebPort { scheme: settings.scheme.unwrap_or(web.scheme), ..web }
+/// Applies the scheme that the user has chosen, or that `container` is known to use against the convention.
+pub(crate) fn with_scheme(web: WebPort, container: &Container, settings: &UrlSettings) -> WebPort {
+    let known = (container.mentions("code-server") && web.port == 8443).then_some(Scheme::Http);
+    WebPort { scheme: settings.scheme.or(known).unwrap_or(web.scheme), ..web }
 }
 
 fn scheme_of(host: u16, port: u16) -> Scheme {
@@ -108,10 +115,16 @@ pub fn may_serve_web(port: u16) -> bool {
 }
 
 fn is_something_else(port: u16, programs: &[&Container]) -> bool {
-    if port < FIRST_USER_PORT {
-        return port != 443 && !SYSTEM_WEB_PORTS.iter().any(|ports| ports.contains(&port));
+    if matches!(port, 80 | 443) {
+        return programs.iter().any(|container| PROXIES.contains(&container.program()));
     }
-    let is_running = |name: &str| programs.iter().any(|program| program.mentions(name));
+    if port < FIRST_USER_PORT {
+        return !SYSTEM_WEB_PORTS.iter().any(|ports| ports.contains(&port));
+    }
+    // An application behind a VPN container may well use a port that the latter has for itself.
+    let is_declared = programs.first().is_some_and(|own| own.declared.contains(&(PortProtocol::Tcp, port)));
+    let suspects = if is_declared { &programs[..1] } else { programs };
+    let is_running = |name: &str| suspects.iter().any(|program| program.mentions(name));
     OTHER_PROTOCOLS.iter().any(|ports| ports.contains(&port))
         || SIDE_PORTS.iter().any(|(name, ports)| ports.contains(&port) && is_running(name))
 }

@@ -4,7 +4,7 @@
 
 use model::{PortProtocol, PublishedPorts};
 
-use crate::{Choices, Container, Namespace, ports};
+use crate::{Choices, Container, Lan, Namespace, ports};
 
 /// Parts of the names of containers that only provide a network. The last is that of a Podman pod.
 const GATEWAYS: [&str; 6] = ["vpn", "gluetun", "wireguard", "tailscale", "tunnel", "-infra"];
@@ -26,51 +26,84 @@ impl<'a> Group<'a> {
         Self { owner, sidecars }
     }
 
-    /// Returns the ports of `member` that are published on all of the host's addresses.
-    pub(crate) fn ports_of(&self, member: &Container, choices: &Choices) -> Vec<PublishedPorts> {
-        let open: Vec<PublishedPorts> =
-            self.owner.published.iter().copied().filter(|it| it.address.is_none()).collect();
-        if self.sidecars.is_empty() && member.id == self.owner.id {
+    /// Returns the ports of `member` that the host has open on the LAN.
+    pub(crate) fn ports_of(&self, member: &Container, choices: &Choices, lan: &Lan) -> Vec<PublishedPorts> {
+        let open: Vec<PublishedPorts> = self.owner.published.iter().copied().filter(|it| lan.reaches(it)).collect();
+        let awaited = self.ports_of_absent_sidecars(choices);
+        if self.sidecars.is_empty() && awaited.is_empty() && member.id == self.owner.id {
             return open;
         }
 
-        let mut named = Vec::new();
-        for &other in self.sidecars.iter().chain([&self.owner]) {
-            let wanted = choices.settings_of(other).unwrap_or_default().port;
-            if let Some(web) = wanted.and_then(|port| ports::find(&open, port)) {
-                named.push(((PortProtocol::Tcp, web.port), other));
+        // Those that were left out come first, so that they win any port that two containers claim.
+        let mut members: Vec<&Container> = self.sidecars.iter().copied().chain([self.owner]).collect();
+        members.sort_by_key(|other| !self.is_left_out(other, choices));
+        let mut claims = Vec::new();
+        for &other in &members {
+            if let Some(web) = choices.port_of(other).and_then(|port| ports::find(&open, port)) {
+                claims.push(((PortProtocol::Tcp, web.port), other));
+            }
+        }
+        for &other in &members {
+            if self.is_left_out(other, choices) || (other.id != self.owner.id && !self.is_helper(other, choices)) {
+                claims.extend(other.declared.iter().map(|port| (*port, other)));
             }
         }
 
+        let has_page = |it: &Container| {
+            let mut own = claims.iter().filter(|(_, other)| other.id == it.id);
+            own.any(|&((_, port), _)| ports::may_serve_web(port) && ports::find(&open, port).is_some())
+        };
+        let likely = self.likely_server(choices, has_page);
+        let has_refusal = members.iter().any(|other| self.is_left_out(other, choices));
+
         let mut own = Vec::new();
-        for ports in &open {
-            for (host, endpoint) in ports.host_ports().zip(ports.endpoint_ports()) {
-                let port = (ports.protocol, endpoint);
-                let chosen = named.iter().find(|(other, _)| *other == port).map(|(_, server)| *server);
-                if chosen.unwrap_or_else(|| self.likely_server(port, choices)).id == member.id {
-                    own.push(PublishedPorts { host, endpoint, count: 1, ..*ports });
+        for single in open.iter().flat_map(|ports| ports.singles()) {
+            let port = (single.protocol, single.endpoint);
+            let server = match claims.iter().find(|(claimed, _)| *claimed == port) {
+                Some((_, server)) => server,
+                None if likely.id == self.owner.id && awaited.iter().any(|ports| ports.overlaps(&single)) => continue,
+                None if !has_refusal => likely,
+                None if self.owner.declared.contains(&port) && !is_gateway(self.owner) && !self.owner.net_admin => {
+                    self.owner
                 }
+                // It may be the port of the container that was left out.
+                None => continue,
+            };
+            if server.id == member.id {
+                own.push(single);
             }
         }
         PublishedPorts::merged(own)
     }
 
-    /// Returns whether any of the containers can create a tunnel.
-    pub(crate) fn has_net_admin(&self) -> bool {
-        self.owner.net_admin || self.sidecars.iter().any(|sidecar| sidecar.net_admin)
+    /// Returns the ports that a VPN container publishes for applications that are being replaced.
+    fn ports_of_absent_sidecars(&self, choices: &Choices) -> Vec<PublishedPorts> {
+        let mut ports = Vec::new();
+        for (key, share) in choices.sidecars.iter().filter(|(_, share)| share.owner == self.owner.name) {
+            if (is_gateway(self.owner) || self.owner.net_admin) && self.sidecars.iter().all(|it| it.key() != *key) {
+                ports.extend(&share.ports);
+            }
+        }
+        ports
     }
 
-    fn likely_server(&self, port: (PortProtocol, u16), choices: &Choices) -> &'a Container {
+    fn is_left_out(&self, member: &Container, choices: &Choices) -> bool {
+        choices.leaves_out(member, self.owner)
+    }
+
+    /// Returns the container that gets the ports that none claims. `has_page` tells which ones have claimed a web port.
+    fn likely_server(&self, choices: &Choices, has_page: impl Fn(&Container) -> bool) -> &'a Container {
         let mut servers = self.sidecars.clone();
-        servers.retain(|sidecar| !self.is_helper(sidecar, choices));
-        if let Some(sidecar) = servers.iter().find(|sidecar| sidecar.declared.contains(&port)) {
-            return sidecar;
+        servers.retain(|it| {
+            !self.is_helper(it, choices) && !is_gateway(it) && it.service().is_some() == self.owner.service().is_some()
+        });
+        if servers.len() > 1 {
+            // An application keeps its URL when another container joins it.
+            servers.retain(|it| choices.containers.contains_key(&it.key()) && !has_page(it));
         }
 
-        let is_application =
-            |it: &Container| !is_gateway(it) && it.service().is_some() == self.owner.service().is_some();
         match servers[..] {
-            [only] if is_gateway(self.owner) && is_application(only) => only,
+            [only] if is_gateway(self.owner) => only,
             _ => self.owner,
         }
     }

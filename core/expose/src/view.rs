@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use model::web::UrlSettings;
-use model::{PublishedPorts, Runtime};
+use model::{Forward, Runtime};
 use serde::{Deserialize, Serialize};
 
 /// A request to change which services are exposed.
@@ -17,7 +17,7 @@ pub struct ExposeRequest {
     pub all: bool,
     /// Whether to stop exposing the selected services.
     pub undo: bool,
-    /// Corrections for the URL of the only target.
+    /// Corrections for the URL of the only target. Without one, a name and a port expose that port of the host.
     pub url: UrlSettings,
     /// The network for all exposed services of the host. Defaults to the previous one, or `lan`.
     pub network: Option<String>,
@@ -35,20 +35,24 @@ pub struct ExposeReport {
     pub all: bool,
     /// The containers, sorted by name. The response to a request has only those that it concerns.
     pub services: Vec<ExposedService>,
+    /// The number of running containers that publish no port.
+    pub unpublished: usize,
+    /// The arguments of `trunkline expose --undo` that remove what the request has added, and nothing else.
+    pub undo: Vec<String>,
     /// The chosen services and projects that have no container at present.
     pub absent: Vec<String>,
     /// The reasons that the list may be incomplete.
     pub warnings: Vec<String>,
 }
 
-/// A container, and the URL that it has or would get.
+/// A container or a port of the host, and the URL that it has or would get.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ExposedService {
-    /// Container name.
+    /// Container name, or the name of the port.
     pub container: String,
-    /// Container runtime.
-    pub runtime: Runtime,
+    /// Container runtime. Null for a port of the host.
+    pub runtime: Option<Runtime>,
     /// Whether it is exposed.
     pub state: ExposeState,
     /// Its name on the LAN, such as `jellyfin.local`.
@@ -57,8 +61,10 @@ pub struct ExposedService {
     pub url: Option<String>,
     /// The container's port to which the URL leads.
     pub port: Option<u16>,
-    /// The ports that the runtime publishes on all of the host's addresses.
-    pub published: Vec<PublishedPorts>,
+    /// The ports that its address accepts.
+    pub forwards: Vec<Forward>,
+    /// Whether it would take an address that it has not had before.
+    pub is_new: bool,
     /// Its address on the LAN, once it has one.
     pub address: Option<IpAddr>,
     /// The container whose network it shares, such as a VPN client.
@@ -76,8 +82,10 @@ pub enum ExposeState {
     Exposed,
     /// Its endpoint is being added, changed or removed.
     Pending,
-    /// It will be exposed when it starts.
+    /// Its URL will open when it starts.
     Stopped,
+    /// Its container was removed, and its address is waiting for the next one.
+    Removed,
     /// It should be exposed, but is not.
     Failed,
     /// It was not chosen.

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::web::{UrlSettings, WebPort};
 use crate::{
-    Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, Network, NetworkId, Owner,
-    PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
+    Container, EndpointId, EndpointOptions, ExposedTarget, HostId, LinkName, MacAddr, Name, NamespaceId, Network,
+    NetworkId, Owner, PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
 };
 
 /// The addresses of an endpoint. Field names match libnetwork's records.
@@ -184,10 +184,9 @@ pub struct Endpoint {
     /// Container that owns the endpoint, or `None` if it was created directly through the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-    /// The runtime of a container that `trunkline expose` has attached. The runtime does not know about the endpoint,
-    /// so it has no `owner`. It accepts only its published ports, and sends only replies.
+    /// The service to which the endpoint leads, if `trunkline expose` created it. It then has no `owner`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exposed: Option<Runtime>,
+    pub exposed: Option<ExposedTarget>,
     /// Addresses on the host's egress bridge. Overlay endpoints only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub egress: Vec<IpNet>,
@@ -284,10 +283,13 @@ impl Endpoint {
     pub const MAX_LEARNED: usize = 32;
 
     /// Returns whether the endpoint takes IPv6 addresses from the routers of its `network`.
-    ///
-    /// An exposed container with `NET_ADMIN` may run a VPN, and a torrent client would tell its peers such an address.
     pub fn accepts_ra(&self, network: &Network) -> bool {
-        network.settings.accept_ra && !(self.exposed.is_some() && self.container.net_admin)
+        network.settings.accept_ra && self.exposed.is_none()
+    }
+
+    /// Returns whether the endpoint has a guard on its `network`. An exposed one is out of any container's reach.
+    pub fn is_guarded(&self, network: &Network) -> bool {
+        network.settings.guards(&self.container) && self.exposed.is_none()
     }
 
     /// Returns the addresses by which DNS, host access and policies know the endpoint on its `network`.
@@ -321,7 +323,7 @@ impl Endpoint {
         !self.published.is_empty() && !self.egress.is_empty()
     }
 
-    /// Returns whether the endpoint is in a container of Docker, Podman or a CNI runtime.
+    /// Returns whether the endpoint belongs to a container of Docker, Podman or a CNI runtime, or is exposed.
     pub fn has_runtime(&self) -> bool {
         self.owner.is_some() || self.exposed.is_some()
     }

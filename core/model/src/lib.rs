@@ -17,6 +17,7 @@ pub mod encryption;
 mod endpoint;
 mod endpoint_options;
 mod error;
+mod exposed;
 mod family;
 mod handoff;
 mod hex;
@@ -65,6 +66,7 @@ pub use endpoint::{
 };
 pub use endpoint_options::EndpointOptions;
 pub use error::Error;
+pub use exposed::{ExposedTarget, Forward};
 pub use family::Family;
 pub use handoff::{Handoff, HandoffInterface, Stage};
 pub use host::{Host, Shutdown};

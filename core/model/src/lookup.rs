@@ -52,6 +52,8 @@ struct Rank {
     is_id: bool,
     is_remote: bool,
     kind: Match,
+    /// A container's own endpoints come before its exposed address, which is in another namespace.
+    is_exposed: bool,
 }
 
 /// The ways in which a reference can match, best first.
@@ -126,6 +128,7 @@ impl<'a> Lookup<'a> {
             is_id: kind >= Match::ContainerId,
             is_remote: self.local != Some(&endpoint.host),
             kind,
+            is_exposed: endpoint.exposed.is_some(),
         })
     }
 

@@ -149,6 +149,16 @@ impl PublishedPorts {
         self.endpoint..=self.endpoint.saturating_add(self.count.saturating_sub(1))
     }
 
+    /// Splits the range into mappings of one port each.
+    pub fn singles(self) -> impl Iterator<Item = Self> {
+        self.host_ports().zip(self.endpoint_ports()).map(move |(host, endpoint)| Self {
+            host,
+            endpoint,
+            count: 1,
+            ..self
+        })
+    }
+
     /// Returns whether both mappings could match the same incoming packet.
     pub fn overlaps(&self, other: &Self) -> bool {
         let addresses_differ = matches!((self.address, other.address), (Some(a), Some(b)) if a != b);

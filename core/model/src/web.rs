@@ -17,8 +17,9 @@ pub const SCHEME_LABEL: &str = "trunkline.scheme";
 /// The label with the name in the container's URL.
 pub const NAME_LABEL: &str = "trunkline.name";
 
-/// The ports that serve HTTPS although they do not end in 443: Proxmox Backup Server's, Omada's, Jellyfin's, Frigate's.
-const OTHER_HTTPS_PORTS: [u16; 4] = [8007, 8043, 8920, 8971];
+/// The ports that serve HTTPS although they do not end in 443: those of OpenVPN Access Server, Proxmox Backup Server,
+/// Omada, Jellyfin and Frigate.
+const OTHER_HTTPS_PORTS: [u16; 5] = [943, 8007, 8043, 8920, 8971];
 
 /// The length of the longest name, in bytes (RFC 1035 section 2.3.4).
 pub const MAX_NAME_BYTES: usize = 63;

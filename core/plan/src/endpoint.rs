@@ -23,7 +23,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     let settings = &network.settings;
     let kind = match settings.driver {
         // `guard::endpoint` fills in the veth peer.
-        Driver::Macvlan { .. } if settings.guards(&endpoint.container) => LinkKind::Veth(None),
+        Driver::Macvlan { .. } if endpoint.is_guarded(network) => LinkKind::Veth(None),
         Driver::Macvlan { mode } => LinkKind::Macvlan(mode),
         Driver::Ipvlan { mode, flag } => LinkKind::Ipvlan(mode, flag),
         // `overlay::endpoint` fills in the veth peer.

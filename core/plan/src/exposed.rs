@@ -1,192 +1,187 @@
-//! The interface and the routing rules of an endpoint that only replies, which `trunkline expose` adds to a container.
+//! The interfaces and routes that lead from the addresses of `trunkline expose` to the host's ports.
 //!
-//! The container's own connections must not notice the interface, so its routes are in a separate table. Only the
-//! replies that [its nftables table](crate::nft::exposed) has marked get the LAN's router. A VPN's kill switch
-//! therefore holds even if the container flushes that table.
+//! ```text
+//! LAN ── namespace "expose": url0, url1, ..., host ── host: tl-expose ┄> parent ── published port
+//! ```
+//!
+//! Each address is an ordinary endpoint, and all are in one namespace. [Its table](crate::nft::exposed) translates a
+//! request to the old URL, and a filter on `tl-expose` makes it arrive on the parent. Replies find their way back by
+//! packet marks. See `design/expose.md`.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
+use std::net::{IpAddr, Ipv4Addr};
 
-use ipnet::IpNet;
-use model::{Endpoint, Network, PublishedPorts, RouteSettings};
+use model::{Endpoint, MacAddr, Network, RouteSettings};
 
 use crate::endpoint::{self, default_route};
-use crate::replies::{self, LAN_CLIENT_PRIORITY, LIMIT, NO_TABLE, Rule, Uplink};
-use crate::{ADVERTISED_PREFIX_LEN, LinkNameSpec, LinkPlan, ObservedLink, Op, Route, Sysctl};
+use crate::overlay::NetnsRef;
+use crate::replies::{self, KERNEL_PRIORITY, MAIN_TABLE, Origin, Rule};
+use crate::shaping::{Change, Redirect};
+use crate::{
+    Concealment, Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, Route, Sysctl, VethPeer,
+};
 
-/// The start of the interface's name. Runtimes expect their own next `ethN` to be free.
-pub const LINK_PREFIX: &str = "lan";
+/// The file name of the namespace in the run directory.
+pub const NAMESPACE: &str = "expose";
 
-/// The priority of the rules that hide the LAN's IPv6 prefixes, which is the last one before the main table.
-const HIDING_PRIORITY: u32 = 32_765;
+/// The name of the host's end of the veth pair.
+pub const HOST_LINK: &str = "tl-expose";
+const INNER_LINK: &str = "host";
+const ENDPOINT_PREFIX: &str = "url";
 
-/// The IP protocol number of ICMPv6.
-const ICMPV6: u8 = 58;
+/// The tag of both ends of the veth pair. Endpoint tags are odd, so this cannot be one.
+pub const TAG: LinkTag = LinkTag(0x746c_7870);
 
-/// Adapts the plan of an ordinary endpoint. Addresses without a prefix add no route, and programs that trust the
-/// subnets of their interfaces do not start to trust the LAN.
+const HOST_MAC: MacAddr = MacAddr([0x02, 0x74, 0x6c, 0x78, 0x70, 0x01]);
+/// The source of the frames that the namespace hands to the host.
+pub(crate) const INNER_MAC: MacAddr = MacAddr([0x02, 0x74, 0x6c, 0x78, 0x70, 0x02]);
+
+/// The next hop that stands for the other end of the veth pair. No interface has this address.
+const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 0, 1));
+
+/// The mark of the packets that must cross the veth pair. Rules match all of its bits, because any single one is also
+/// set in some other program's mark. It has none of those that Tailscale, kube-proxy or netavark test.
+pub const MARK: u32 = 0x7500_0000;
+
+/// The routing table of those packets, on both sides.
+const TABLE: u32 = 74_000;
+
+// The priorities of the rules in the namespace.
+const REQUEST_PRIORITY: u32 = 100;
+const REPLY_PRIORITY: u32 = 200;
+const OWN_PRIORITY: u32 = 300;
+
+/// Adapts the plan of an ordinary endpoint to a namespace that has many on the same LAN. Addresses without a prefix
+/// add no route, so the main table stays empty, and only marked packets are forwarded.
 pub(crate) fn link(ordinary: LinkPlan) -> LinkPlan {
     let mut plan = ordinary;
-    plan.link.name = LinkNameSpec::Numbered(LINK_PREFIX.into());
+    plan.link.name = LinkNameSpec::Numbered(ENDPOINT_PREFIX.into());
     plan.addresses = plan.addresses.iter().map(|address| address.addr().into()).collect();
     plan.routes.clear();
-
-    plan.sysctls.retain(|sysctl| !sysctl.key.starts_with("accept_ra_rt_info"));
-    plan.sysctls.extend([
-        Sysctl::ipv6("accept_ra_defrtr", "0"),
-        Sysctl::ipv6("use_tempaddr", "0"),
-        // The LAN must not learn the addresses of the container's other interfaces.
-        Sysctl::ipv4("arp_ignore", "1"),
-        Sysctl::ipv4("arp_announce", "2"),
-        // Loose mode overrides a strict setting for `all`, under which clients would be expected on the bridge.
-        Sysctl::ipv4("rp_filter", "2"),
-    ]);
+    plan.sysctls = inner_sysctls();
+    // Each interface speaks only for its own address.
+    plan.sysctls.extend([Sysctl::ipv4("arp_ignore", "1"), Sysctl::ipv4("arp_announce", "2")]);
     plan
 }
 
-/// Returns the packet mark of the replies through the interface `index`.
-pub(crate) fn mark(index: u32) -> u32 {
-    replies::MARK.saturating_add(index)
+fn inner_sysctls() -> Vec<Sysctl> {
+    vec![
+        Sysctl::ipv6("disable_ipv6", "1"),
+        Sysctl::ipv4("proxy_arp", "0"),
+        // This saves a second route lookup per packet (`fib_validate_source` in net/ipv4/fib_frontend.c).
+        Sysctl::ipv4("accept_local", "1"),
+    ]
 }
 
-/// Returns whether `rule` is one of those that [`delta`] maintains.
-pub(crate) fn owns(rule: &Rule) -> bool {
-    !rule.is_foreign && (rule.priority < LAN_CLIENT_PRIORITY || rule.priority == HIDING_PRIORITY)
+/// Plans the host's end of the veth pair, and the end in `netns`. `mtu` is that of the endpoints, in bytes.
+pub fn veth(netns: NetnsRef, mtu: u32) -> Option<[LinkPlan; 2]> {
+    let host_name = LinkNameSpec::Exact(HOST_LINK.parse().ok()?);
+    let inner_name = LinkNameSpec::Exact(INNER_LINK.parse().ok()?);
+    let end = |name, kind, mac, peer_mac| {
+        let link = Link::new(name, kind, TAG, "trunkline exposed services".into());
+        LinkPlan {
+            neighbors: vec![Neighbor { address: PEER, mac: peer_mac }],
+            ..LinkPlan::new(Link { mac: Some(mac), mtu: Some(mtu), ..link })
+        }
+    };
+
+    let peer = VethPeer { netns: Some(netns), name: inner_name.clone(), tag: TAG, mac: Some(INNER_MAC) };
+    let host = LinkPlan {
+        sysctls: endpoint::static_ipv6_sysctls(false),
+        concealment: Some(Concealment::Overlay),
+        ..end(host_name, LinkKind::Veth(Some(peer)), HOST_MAC, INNER_MAC)
+    };
+    let inner = LinkPlan { sysctls: inner_sysctls(), ..end(inner_name, LinkKind::Veth(None), INNER_MAC, HOST_MAC) };
+    Some([host, inner])
 }
 
-/// The interface of an exposed endpoint. Containers that share a namespace each have their own.
-#[derive(Debug, Clone)]
-pub struct ExposedLink<'a> {
-    link: &'a ObservedLink,
-    /// The assigned addresses, with the prefix lengths of their subnets.
-    addresses: Vec<IpNet>,
-    /// The routes that the network offers.
-    offered: Vec<Route>,
-    /// The container's side of the published ports.
-    ports: Vec<RangeInclusive<u16>>,
+/// Returns the changes that make the host's end, which has the index `link`, redirect to the interface `parent`.
+pub fn redirect(link: u32, parent: u32, observed: &[Redirect]) -> Vec<Change> {
+    let mut changes = Vec::new();
+    if observed.iter().all(|filter| filter.target != parent) {
+        changes.push(Change::AddIngressRedirect { link, target: parent });
+    }
+    for filter in observed.iter().filter(|filter| filter.target != parent) {
+        changes.push(Change::DeleteRedirect(link, *filter));
+    }
+    changes
 }
 
-impl<'a> ExposedLink<'a> {
-    /// Describes the `link` of `endpoint`.
-    pub fn new(network: &Network, endpoint: &Endpoint, link: &'a ObservedLink) -> Self {
-        Self {
-            link,
-            addresses: endpoint.ep_iface.addresses().collect(),
-            offered: endpoint::offered_routes(network, endpoint),
-            ports: endpoint.published.iter().map(PublishedPorts::endpoint_ports).collect(),
-        }
-    }
-
-    fn table(&self) -> u32 {
-        replies::table_of(self.link)
-    }
-
-    fn ipv6_addresses(&self) -> impl Iterator<Item = IpNet> {
-        let all = self.link.addresses.iter().chain(&self.link.advertised.addresses);
-        all.filter(|address| replies::is_routable(address, true)).take(LIMIT).map(|address| address.addr().into())
-    }
-
-    /// Returns the contents of its table. Over IPv6, it serves only its own link, so it needs no router.
-    fn routes(&self) -> Vec<Route> {
-        let mut routes: Vec<Route> = self.addresses.iter().map(|address| Route::new(address.trunc(), None)).collect();
-        routes.extend(self.offered.iter().cloned());
-        routes.retain(|route| route.destination.addr().is_ipv4());
-        if self.ipv6_addresses().next().is_some() {
-            routes.push(Route::new(default_route(true), None));
-        }
-        routes
-    }
-
-    fn ipv4_rules(&self, observed: &[Rule]) -> Vec<Rule> {
-        let mut rules = Vec::new();
-        let priority = first_priority(observed, false);
-        for address in self.addresses.iter().filter(|address| address.addr().is_ipv4()) {
-            let marked = Rule::new(priority, default_route(false), self.table());
-            rules.push(Rule { mark: Some(mark(self.link.info.index)), ..marked });
-            // A packet needs a route before it can be marked, and a kill switch may have left none.
-            let own = Rule::new(priority, address.addr().into(), self.table());
-            rules.push(Rule { to: Some(address.trunc()), mark: Some(0), ..own });
-        }
-        rules
-    }
-
-    /// A source address alone would also match the container's own connections. If they have no route, the kernel
-    /// picks any address and looks again (`ip6_dst_lookup_tail` in net/ipv6/ip6_output.c). It does the same for the
-    /// reply of a UDP server that is bound to all addresses, so those rules match the whole prefix.
-    fn ipv6_rules(&self, observed: &[Rule]) -> Vec<Rule> {
-        let mut rules = Vec::new();
-        for address in self.ipv6_addresses() {
-            let own = Rule::new(first_priority(observed, true), address, self.table());
-            rules.push(Rule { protocol: Some(ICMPV6), ..own });
-
-            let from = IpNet::new(address.addr(), ADVERTISED_PREFIX_LEN).unwrap_or(address).trunc();
-            for ports in &self.ports {
-                // The kernel rejects port 65535 (`fib_rule_port_range_valid`).
-                let source_ports = Some([*ports.start(), *ports.end()].map(|port| port.min(u16::MAX - 1)));
-                rules.push(Rule { from, source_ports, ..own });
-            }
-        }
-        rules
-    }
-
-    /// Returns the rules that lead the LAN's IPv6 prefixes to `table` instead of this interface. SLAAC always adds
-    /// them to the main table (`addrconf_prefix_rcv` in net/ipv6/addrconf.c).
-    fn hiding_rules(&self, table: u32) -> Vec<Rule> {
-        let all = default_route(true);
-        let advertised = self.link.advertised.routes.iter().map(|route| route.destination);
-
-        let mut rules = Vec::new();
-        for prefix in advertised.filter(|to| replies::is_routable(to, true) && to.prefix_len() < 128).take(LIMIT) {
-            rules.push(Rule { to: Some(prefix), ..Rule::new(HIDING_PRIORITY, all, table) });
-        }
-        rules
-    }
-}
-
-/// Returns the priority just ahead of the container's own rules, which would send replies into a VPN.
-///
-/// No fixed value works. wg-quick names no priority, so the kernel puts its rules ahead of all that exist.
-fn first_priority(observed: &[Rule], ipv6: bool) -> u32 {
-    let foreign = observed.iter().filter(|rule| rule.is_foreign && rule.from.addr().is_ipv6() == ipv6);
-    let first = foreign.map(|rule| rule.priority).fold(LAN_CLIENT_PRIORITY, u32::min);
-    // After a second rule with priority 0, the kernel would append new rules instead.
-    first.saturating_sub(1).max(1)
-}
-
-/// Returns the operations that give a sandbox the rules for its `exposed` interfaces, and remove the obsolete ones.
-/// `uplinks` are its other interfaces.
-pub fn delta(exposed: &[ExposedLink<'_>], uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
+/// Returns the operations that route the host's marked replies through its end of the veth pair, which has the index
+/// `link`. Without one, they remove the rules.
+pub fn host_routing(link: Option<u32>, observed: &[Rule]) -> Vec<Op> {
     let mut ops = Vec::new();
     let mut desired = BTreeSet::new();
-    for own in exposed {
-        ops.extend(own.routes().into_iter().map(|route| put_in_table(own.link, &route)));
-        desired.extend(own.ipv4_rules(observed));
-        desired.extend(own.ipv6_rules(observed));
+    if let Some(link) = link {
+        // A VPN's rules must not see the replies first. No fixed priority ensures that, because wg-quick names none,
+        // so the kernel puts its rules ahead of all that exist.
+        let foreign = observed.iter().filter(|rule| rule.is_foreign && rule.from.addr().is_ipv4());
+        let first = foreign.map(|rule| rule.priority).fold(KERNEL_PRIORITY, u32::min).max(3);
 
-        // Without an IPv6 default route, programs must still find the LAN unreachable, so that they prefer IPv4.
-        let mut table = NO_TABLE;
-        if let Some((link, route)) = ipv6_default_route(uplinks) {
-            ops.push(put_in_table(link, route));
-            table = replies::table_of(link);
-        }
-        desired.extend(own.hiding_rules(table));
+        ops.extend(routes_to_peer(link));
+        desired.insert(for_mark(first - 1, MARK, TABLE));
+        // With `src_valid_mark`, which VPNs set, a reply's reverse path check has its mark too.
+        desired.insert(Rule { origin: Origin::Exposed, ..for_mark(first - 2, MARK, MAIN_TABLE) });
     }
 
-    ops.extend(desired.iter().filter(|rule| !observed.contains(rule)).copied().map(Op::AddRule));
-    ops.extend(observed.iter().filter(|rule| owns(rule) && !desired.contains(rule)).copied().map(Op::DelRule));
+    let own: Vec<Rule> = observed.iter().copied().filter(|rule| rule.mark == Some(MARK)).collect();
+    ops.extend(rule_changes(&desired, &own));
     ops
 }
 
-fn ipv6_default_route<'a>(uplinks: &'a [Uplink<'_>]) -> Option<(&'a ObservedLink, &'a Route)> {
-    for uplink in uplinks {
-        if let Some(route) = uplink.routes().find(|route| route.destination == default_route(true)) {
-            return Some((uplink.link, route));
-        }
+/// Returns the operations that route requests from the namespace to the host, and each reply through the interface of
+/// its endpoint. `links` are all interfaces of the namespace.
+pub fn inner_routing(network: &Network, endpoints: &[Endpoint], links: &[ObservedLink], observed: &[Rule]) -> Vec<Op> {
+    let find = |tag| links.iter().find(|link| link.info.has_tag(tag) && link.info.up);
+    let mut ops = Vec::new();
+    let mut desired = BTreeSet::from([for_mark(REQUEST_PRIORITY, MARK, TABLE)]);
+    if let Some(link) = find(TAG) {
+        ops.extend(routes_to_peer(link.info.index));
     }
-    None
+
+    for endpoint in endpoints {
+        let Some(link) = find(LinkTag::of(endpoint.id.as_str())) else { continue };
+        let Some(address) = endpoint.ep_iface.addr else { continue };
+        let index = link.info.index;
+        let table = replies::table_of(link);
+
+        ops.push(put_route(index, table, &Route::new(address.trunc().into(), None)));
+        for route in endpoint::offered_routes(network, endpoint) {
+            if route.destination.addr().is_ipv4() {
+                ops.push(put_route(index, table, &route));
+            }
+        }
+        desired.insert(for_mark(REPLY_PRIORITY, reply_mark(address.addr()), table));
+        // The namespace itself answers pings, and refuses connections to closed ports.
+        desired.insert(Rule::new(OWN_PRIORITY, IpAddr::V4(address.addr()).into(), table));
+    }
+
+    ops.extend(rule_changes(&desired, observed));
+    ops
 }
 
-fn put_in_table(link: &ObservedLink, route: &Route) -> Op {
-    let settings = RouteSettings { table: Some(replies::table_of(link)), ..route.settings };
-    Op::PutRoute(link.info.index, Route { settings, ..Route::new(route.destination, route.via) })
+/// Returns the mark that selects the interface of `address` in the namespace.
+pub(crate) fn reply_mark(address: Ipv4Addr) -> u32 {
+    address.to_bits()
+}
+
+fn for_mark(priority: u32, mark: u32, table: u32) -> Rule {
+    Rule { mark: Some(mark), origin: Origin::Any, ..Rule::new(priority, default_route(false), table) }
+}
+
+fn rule_changes(desired: &BTreeSet<Rule>, observed: &[Rule]) -> Vec<Op> {
+    let obsolete = observed.iter().filter(|rule| !rule.is_foreign && !desired.contains(rule));
+    let missing = desired.iter().filter(|rule| !observed.contains(rule));
+    missing.copied().map(Op::AddRule).chain(obsolete.copied().map(Op::DelRule)).collect()
+}
+
+fn routes_to_peer(link: u32) -> [Op; 2] {
+    let routes = [Route::new(PEER.into(), None), Route::new(default_route(false), Some(PEER))];
+    routes.map(|route| put_route(link, TABLE, &route))
+}
+
+/// Only the main table is observed, so the routes of the others are written every time.
+fn put_route(link: u32, table: u32, route: &Route) -> Op {
+    let settings = RouteSettings { table: Some(table), ..route.settings };
+    Op::PutRoute(link, Route { settings, ..Route::new(route.destination, route.via) })
 }

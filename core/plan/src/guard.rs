@@ -31,7 +31,7 @@ pub fn namespace_name(endpoint: &EndpointId) -> String {
 /// Plans the container end of a guarded endpoint's veth pair. `parent_mtu` applies unless the endpoint has an MTU.
 pub fn endpoint(network: &Network, endpoint: &Endpoint, guard: NetnsRef, parent_mtu: Option<u32>) -> LinkPlan {
     let mut plan = crate::endpoint(network, endpoint);
-    let peer = exact_name(PORT).map(|name| VethPeer { netns: Some(guard), name, tag: plan.link.tag });
+    let peer = exact_name(PORT).map(|name| VethPeer { netns: Some(guard), name, tag: plan.link.tag, mac: None });
     plan.link.kind = LinkKind::Veth(peer);
     plan.link.mtu = plan.link.mtu.or(parent_mtu);
     plan

@@ -74,6 +74,9 @@ pub struct VethPeer {
     pub name: LinkNameSpec,
     /// The tag that identifies the peer.
     pub tag: LinkTag,
+    /// The peer's MAC address, or `None` to let the kernel choose.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<MacAddr>,
 }
 
 impl LinkNameSpec {

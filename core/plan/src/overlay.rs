@@ -163,6 +163,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&NetnsRef>
         netns: Some(netns.clone()),
         name: LinkNameSpec::Numbered(PORT_PREFIX.into()),
         tag: plan.link.tag,
+        mac: None,
     }));
     plan.link.mtu = Some(mtu);
     plan
@@ -333,8 +334,12 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
     let name = if endpoint.ifname.is_some() || supplements_docker(endpoint) { "gw" } else { "eth" };
     let alias = format!("trunkline egress of endpoint {} network {}", endpoint.id.short(), network.name);
     let link_name = LinkNameSpec::Numbered(name.into());
-    let kind =
-        LinkKind::Veth(Some(VethPeer { netns: None, name: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()), tag }));
+    let kind = LinkKind::Veth(Some(VethPeer {
+        netns: None,
+        name: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()),
+        tag,
+        mac: None,
+    }));
     let link = Link { mac: derived_mac(addresses), ..Link::new(link_name, kind, tag, alias) };
 
     let mut addresses = addresses.to_vec();

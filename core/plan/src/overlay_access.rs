@@ -53,7 +53,7 @@ pub fn links(network: &Network, addresses: &[IpAddr], netns: NetnsRef, mtu: u32)
 
     let alias = format!("{ALIAS_PREFIX}{}", network.name);
     let name = LinkNameSpec::Exact(host_access_name(&network.id).parse().ok()?);
-    let kind = LinkKind::Veth(Some(VethPeer { netns: Some(netns), name: port_name.clone(), tag: port_tag }));
+    let kind = LinkKind::Veth(Some(VethPeer { netns: Some(netns), name: port_name.clone(), tag: port_tag, mac: None }));
     let device = Link { mac: Some(mac), mtu: Some(mtu), ..Link::new(name, kind, host_access_tag(&network.id), alias) };
     let link = LinkPlan {
         sysctls: sysctls(addresses.iter().any(IpAddr::is_ipv6)),

@@ -9,10 +9,9 @@ use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv6Net};
 use model::web::{Scheme, WebPort};
-use model::{Driver, Endpoint, IpvlanMode, Network, PortMap, PortProtocol, PublishedPorts, Runtime, Settings};
+use model::{Driver, Endpoint, Forward, IpvlanMode, Network, PortMap, PortProtocol, PublishedPorts, Runtime, Settings};
 
-use crate::endpoint::default_route;
-use crate::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedKind, ObservedLink};
+use crate::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedLink};
 
 /// The most advertised prefixes that count as the LAN's. Any device can advertise more.
 const MAX_PREFIXES: usize = 256;
@@ -32,8 +31,6 @@ pub struct Exposure {
     pub subnets: Vec<IpNet>,
     /// Whether it must not route between this network and its others.
     pub blocks_routing: bool,
-    /// The addresses of an [exposed](crate::exposed) endpoint, on which only the published ports are open.
-    pub exposed: Option<Vec<IpAddr>>,
 }
 
 impl Exposure {
@@ -52,7 +49,6 @@ impl Exposure {
             filters_internet: network.settings.accept_ra && is_supported(network),
             subnets: network.subnets.iter().filter(|subnet| subnet.is_ipv6()).map(|subnet| subnet.prefix).collect(),
             blocks_routing: has_runtime && !endpoint.container.net_admin,
-            exposed: endpoint.exposed.map(|_| endpoint.ips(network)),
         }
     }
 }
@@ -64,10 +60,6 @@ pub struct Surroundings {
     pub has_other_network: bool,
     /// The /64 prefixes that routers advertise as being on the LAN or, as with Thread, directly behind it.
     pub prefixes: BTreeSet<Ipv6Net>,
-    /// The index of the endpoint's interface, or 0 if it has none.
-    pub index: u32,
-    /// The IPv4 address to which the runtime forwards the ports that it publishes on the host.
-    pub bridge_address: Option<IpAddr>,
 }
 
 impl Surroundings {
@@ -86,22 +78,8 @@ impl Surroundings {
         }
 
         let has_other_network = links.iter().any(|link| link.info.lower_elsewhere && !link.info.has_tag(tag));
-        let index = links.iter().find(|link| link.info.has_tag(tag)).map_or(0, |link| link.info.index);
-        Self { has_other_network, prefixes, index, bridge_address: bridge_address(links) }
+        Self { has_other_network, prefixes }
     }
-}
-
-/// Returns the container's IPv4 address on the runtime's bridge with the default route or, behind a VPN, on its first.
-fn bridge_address(links: &[ObservedLink]) -> Option<IpAddr> {
-    let mut candidates = Vec::new();
-    for link in links {
-        let is_bridge = link.info.kind == ObservedKind::Veth && link.info.lower_elsewhere && link.info.group == 0;
-        if is_bridge && let Some(address) = link.addresses.iter().map(IpNet::addr).find(IpAddr::is_ipv4) {
-            let lacks_default = link.routes.iter().all(|route| route.destination != default_route(false));
-            candidates.push((lacks_default, link.info.index, address));
-        }
-    }
-    candidates.into_iter().min().map(|(_, _, address)| address)
 }
 
 /// Returns whether the `via` or `routers` option of its network declares the endpoint a gateway.
@@ -135,6 +113,10 @@ pub fn on_own_addresses(network: &Network, endpoint: &Endpoint) -> Vec<Published
 
 /// Returns the endpoint's port mappings. That of its web port comes first, so that it takes precedence.
 fn mappings(endpoint: &Endpoint) -> Vec<PublishedPorts> {
+    if let Some(target) = &endpoint.exposed {
+        return target.forwards.iter().map(Forward::on_own_address).collect();
+    }
+
     let web = endpoint.web_port().map(WebPort::mapping);
     web.into_iter().chain(endpoint.published.iter().copied().filter(|ports| Some(*ports) != web)).collect()
 }
@@ -144,8 +126,8 @@ pub fn web_port(network: &Network, endpoint: &Endpoint) -> Option<WebPort> {
     if !is_supported(network) {
         return None;
     }
-    if let Some(chosen) = endpoint.web_port() {
-        return Some(chosen);
+    if endpoint.web_port().is_some() || endpoint.exposed.is_some() {
+        return endpoint.web_port();
     }
 
     let published = on_own_addresses(network, endpoint);

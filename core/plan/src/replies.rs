@@ -25,8 +25,6 @@ use crate::{exposed, host_gateway};
 
 /// The ID of the main routing table (`RT_TABLE_MAIN`).
 pub const MAIN_TABLE: u32 = 254;
-/// The table of a rule that makes its destinations unreachable (`RT_TABLE_UNSPEC`).
-pub const NO_TABLE: u32 = 0;
 /// An interface's table has this ID plus the interface's index.
 const FIRST_TABLE: u32 = 74_000;
 
@@ -46,7 +44,29 @@ pub const LIMIT: usize = 8;
 /// The packet mark of a reply. It avoids the bits of Tailscale (0xff0000) and of wg-quick's table numbers.
 pub const MARK: u32 = 0x7400_0000;
 
-/// A routing rule for the packets that a namespace itself sends (ip-rule(8)).
+/// The packets to which a [`Rule`] applies, by the interface on which they arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub enum Origin {
+    /// The namespace itself sends them.
+    Local,
+    /// They come from the namespace of the [`exposed`] addresses.
+    Exposed,
+    /// All packets.
+    Any,
+}
+
+impl Origin {
+    /// Returns the name of the interface to match.
+    pub fn interface(self) -> Option<&'static str> {
+        match self {
+            Self::Local => Some("lo"),
+            Self::Exposed => Some(exposed::HOST_LINK),
+            Self::Any => None,
+        }
+    }
+}
+
+/// A routing rule (ip-rule(8)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Rule {
     /// The position among the rules. Lower values come first.
@@ -55,7 +75,7 @@ pub struct Rule {
     pub from: IpNet,
     /// The destinations to match, or `None` for all.
     pub to: Option<IpNet>,
-    /// The ID of the table in which to look for a route, or [`NO_TABLE`].
+    /// The ID of the table in which to look for a route.
     pub table: u32,
     /// Whether to ignore a default route (`suppress_prefixlength 0`).
     pub ignores_default: bool,
@@ -63,16 +83,14 @@ pub struct Rule {
     pub ignored_group: Option<u32>,
     /// The packet mark to match, or `None` for all.
     pub mark: Option<u32>,
-    /// The IP protocol number to match, or `None` for all.
-    pub protocol: Option<u8>,
-    /// The first and the last source port to match, or `None` for all.
-    pub source_ports: Option<[u16; 2]>,
+    /// The incoming interface to match.
+    pub origin: Origin,
     /// Whether this is another program's rule ahead of the main table. Only its priority and family are known.
     pub is_foreign: bool,
 }
 
 impl Rule {
-    /// Creates a rule that sends all packets from `from` to `table`.
+    /// Creates a rule that sends the namespace's own packets from `from` to `table`.
     pub fn new(priority: u32, from: IpNet, table: u32) -> Self {
         Self {
             priority,
@@ -82,16 +100,9 @@ impl Rule {
             ignores_default: false,
             ignored_group: None,
             mark: None,
-            protocol: None,
-            source_ports: None,
+            origin: Origin::Local,
             is_foreign: false,
         }
-    }
-
-    /// Returns whether the rule has `iif lo`. With that, the kernel would not read the ports of a packet that it routes
-    /// again after nftables has changed it (`fib_rule_requires_fldissect` in include/net/fib_rules.h).
-    pub fn skips_forwarded(&self) -> bool {
-        self.source_ports.is_none()
     }
 }
 
@@ -105,17 +116,8 @@ impl fmt::Display for Rule {
         if let Some(mark) = self.mark {
             write!(f, " fwmark {mark:#x}")?;
         }
-        if let Some(protocol) = self.protocol {
-            write!(f, " ipproto {protocol}")?;
-        }
-        if let Some([first, last]) = self.source_ports {
-            write!(f, " sport {first}-{last}")?;
-        }
-        if self.skips_forwarded() {
-            f.write_str(" iif lo")?;
-        }
-        if self.table == NO_TABLE {
-            return f.write_str(" unreachable");
+        if let Some(name) = self.origin.interface() {
+            write!(f, " iif {name}")?;
         }
         write!(f, " lookup {}", self.table)?;
         if self.ignores_default {
@@ -142,7 +144,7 @@ pub struct Uplink<'a> {
 }
 
 impl Uplink<'_> {
-    pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
+    fn routes(&self) -> impl Iterator<Item = &Route> {
         self.link.routes.iter().chain(&self.link.advertised.routes)
     }
 
@@ -176,7 +178,7 @@ pub(crate) fn table_of(link: &ObservedLink) -> u32 {
     FIRST_TABLE.saturating_add(link.info.index)
 }
 
-pub(crate) fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
+fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
     let is_local = match prefix {
         IpNet::V4(prefix) => prefix.addr().is_link_local() || prefix.addr().is_broadcast(),
         IpNet::V6(_) => is_link_local(prefix),
@@ -225,8 +227,7 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
 
     // In this order, an interface's table never applies without the rules that limit it.
     ops.extend(desired.iter().filter(|rule| !observed.contains(rule)).copied().map(Op::AddRule));
-    let obsolete =
-        observed.iter().rev().filter(|rule| !rule.is_foreign && !exposed::owns(rule) && !desired.contains(rule));
+    let obsolete = observed.iter().rev().filter(|rule| !rule.is_foreign && !desired.contains(rule));
     ops.extend(obsolete.copied().map(Op::DelRule));
 
     if desired.iter().any(|rule| rule.mark.is_some() && rule.from.addr().is_ipv4()) {

@@ -232,6 +232,13 @@ pub enum Change {
         /// The name of the device.
         device: String,
     },
+    /// Adds a filter that makes whatever a link receives arrive on another one instead.
+    AddIngressRedirect {
+        /// The link.
+        link: u32,
+        /// The index of the other link.
+        target: u32,
+    },
     /// Deletes a link's filter.
     DeleteRedirect(u32, Redirect),
     /// Adds the [port filter](crate::port_filter) to a link, or replaces it without missing a frame.

@@ -225,7 +225,8 @@ fn claim_each(
         }
     }
 
-    for (family, enabled) in [(Family::Ipv4, network.ipv4()), (Family::Ipv6, network.ipv6())] {
+    let has_ipv6 = network.ipv6() && request.exposed.is_none();
+    for (family, enabled) in [(Family::Ipv4, network.ipv4()), (Family::Ipv6, has_ipv6)] {
         if enabled && !claims.iter().any(|claim| Family::of_net(&claim.subnet) == family) {
             let ranges = choice::family_ranges(registry, network, family);
             let address = choice::choose_except(registry, network, &ranges, &forbidden, previous, request.reach)?;

@@ -193,7 +193,7 @@ fn unknown_links(cx: &Context) -> Result<Vec<Finding>, Error> {
     let registry = cx.registry.lock();
     let mut tags: BTreeSet<u32> = registry.parents().values().map(|p| p.group).collect();
     tags.extend(registry.networks.values().map(|n| plan::host_access_tag(&n.id).0));
-    tags.insert(plan::overlay::GATEWAY_TAG.0);
+    tags.extend([plan::overlay::GATEWAY_TAG.0, plan::exposed::TAG.0]);
     tags.extend(registry.endpoints.values().map(|e| plan::overlay::egress_tag(e).0));
     // Include interfaces that are waiting for a container runtime to move them.
     tags.extend(registry.runtimes.handoffs.keys().map(|id| plan::LinkTag::of(id.as_str()).0));

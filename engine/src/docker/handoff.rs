@@ -119,7 +119,7 @@ fn prepare_for_join(cx: &Context, managers: &Managers, owner: &Owner) -> Result<
     let Some((network, endpoint, _)) = persist::find_handoff(cx, &id) else { return Ok(()) };
     let prepared = if network.settings.driver.is_overlay() {
         managers.overlay.ensure_segment(cx, &network).map(drop)
-    } else if network.settings.guards(&endpoint.container) {
+    } else if endpoint.is_guarded(&network) {
         Ok(())
     } else {
         handoff_link::ensure_link(cx, &network, &endpoint, None).map(drop)

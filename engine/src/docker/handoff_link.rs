@@ -54,7 +54,7 @@ pub(super) fn ensure_link(
 
 /// Gives a link from `CreateEndpoint` the network's current MTU, because updates skip links that are on the host.
 fn refresh_mtu(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkInfo) -> Result<(), kernel::Error> {
-    if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
+    if network.settings.driver.is_overlay() || endpoint.is_guarded(network) {
         return Ok(());
     }
 

@@ -232,12 +232,7 @@ pub(crate) fn identify(
         return Ok(());
     }
 
-    let is_unwritten = cx.registry.lock().endpoints.written(id).is_none();
-    if is_unwritten || cx.records.outage().is_some() {
-        persist::update_locally(cx, &named)?;
-    } else {
-        persist::rewrite_endpoint(cx, &named, &[])?;
-    }
+    persist::update_endpoint(cx, &named)?;
     managers.deliver_changes(cx);
     Ok(())
 }

@@ -75,7 +75,7 @@ fn create_link(
     let total = ops.len();
     let failed = Error::kernel("attach to network", &network.name);
 
-    if network.settings.guards(&endpoint.container) && !ops.is_empty() {
+    if endpoint.is_guarded(network) && !ops.is_empty() {
         // The veth pair has no carrier until its peer is up.
         cx.kernel.apply(&netns, tag, &[ops.remove(0)]).map_err(&failed)?;
         managers.guard.converge(cx, network, endpoint)?;
@@ -141,7 +141,7 @@ pub(crate) fn remove_endpoint_links(
     managers.egress.release_ports(&endpoint.id);
 
     let failed = Error::kernel("detach container", endpoint.display_name());
-    if network.settings.guards(&endpoint.container) {
+    if endpoint.is_guarded(network) {
         // This also deletes the other end of the veth pair, wherever it is.
         return cx.kernel.remove_namespace(&guards::guard_path(cx, &endpoint.id)).map_err(failed);
     }

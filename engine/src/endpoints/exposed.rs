@@ -1,30 +1,32 @@
-//! Attaches and detaches the endpoints of `trunkline expose`, and stores which services should have one.
+//! Attaches, updates and detaches the endpoints of `trunkline expose`, and stores which services should have one.
 //!
 //! The [`expose`] crate decides what these endpoints are, and the daemon follows the runtimes' containers.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 
-use expose::{Choices, Lan, Service};
+use expose::{Choices, Lan, Target};
 use ledger::{Holder, Input};
-use model::request::Target;
 use model::view::EndpointView;
-use model::{Container, Endpoint, EndpointId, EndpointOptions, ErrorCode, Labels, Name, Network, NetworkId, mdns};
+use model::{Endpoint, EndpointId, ErrorCode, LinkName, Name, Network, NetworkId, mdns};
 use store::Txn;
 
 use crate::addresses::{claims, docker_assignments};
 use crate::context::Context;
 use crate::endpoints::attach::{Workload, pipeline};
-use crate::endpoints::{detach, target};
+use crate::endpoints::detach;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
-use crate::registry::index::Key;
 use crate::request::EndpointRequest;
 use crate::schema::access;
 use crate::views::objects;
-use crate::{Error, schema};
+use crate::{Error, persist, schema};
 
 /// The key of the [`Choices`] in the embedded store. They concern only this host.
 const CHOICES: &str = "expose/";
+
+/// An address that only a default route covers (RFC 5737).
+const DISTANT_ADDRESS: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 254);
 
 /// A handle for this host's exposed services.
 #[derive(Clone, Copy)]
@@ -69,21 +71,41 @@ impl<'a> Exposed<'a> {
             format!("network {name} is not an open LAN network; hint: choose one that `trunkline setup` created")
         } else if !network.settings.mdns {
             format!("network {name} has no .local names; hint: run `trunkline network update -o mdns=true {name}`")
+        } else if !network.ipv4() && !network.settings.dhcp {
+            format!("network {name} has no IPv4 addresses; hint: choose one that `trunkline setup` created")
+        } else if let Some(parent) = &network.parent
+            && self.host_addresses(Some(parent)).is_empty()
+        {
+            let hint = "give it one, or connect the containers to that network instead";
+            format!("this host has no IPv4 address on {parent}, so its ports are not on network {name}; hint: {hint}")
         } else {
             return Ok(network);
         };
         Err(Error::Invalid(ErrorCode::Unsupported, message))
     }
 
+    /// Returns the host's IPv4 addresses on `parent`, or else the one from which it reaches its router.
+    fn host_addresses(self, parent: Option<&LinkName>) -> BTreeSet<IpAddr> {
+        let Some(parent) = parent else {
+            let route = self.cx.kernel.route_to(DISTANT_ADDRESS.into()).ok().flatten();
+            return route.and_then(|route| route.source).into_iter().collect();
+        };
+        let registry = self.cx.registry.lock();
+        let own = registry.addresses.excluded.local().filter(|(link, _)| *link == parent.as_str());
+        own.map(|(_, address)| address).filter(IpAddr::is_ipv4).collect()
+    }
+
     /// Describes this host and the containers that their runtimes have attached to `network`.
     pub fn lan(self, network: &str) -> Lan {
-        let mut lan = Lan::default();
+        let parent = self.cx.registry.lock().networks.named(network).and_then(|network| network.parent.clone());
+        let mut lan = Lan { addresses: self.host_addresses(parent.as_ref()), ..Lan::default() };
         for name in [kernel::hostname(), self.cx.this_host.name.clone()] {
             lan.names.extend(name.split('.').next().map(str::to_ascii_lowercase));
         }
 
         let registry = self.cx.registry.lock();
         let Some(network) = registry.networks.named(network) else { return lan };
+        lan.network = Some(network.id.clone());
         for endpoint in registry.endpoints.on(&network.id).into_iter().filter(|it| it.exposed.is_none()) {
             lan.containers.extend(endpoint.container.id.as_ref().map(Name::to_string));
             lan.names.extend(mdns::names(endpoint).into_iter().map(|name| name.label));
@@ -108,50 +130,46 @@ impl<'a> Exposed<'a> {
         exposed.filter(|endpoint| !registry.endpoints.is_changing(&endpoint.id)).cloned().collect()
     }
 
-    /// Returns the endpoints of earlier containers with the name of `service`, even if they are being detached.
-    pub fn predecessors(self, service: &Service) -> Vec<EndpointId> {
-        let Some(name) = Container::field(&service.container.name) else { return Vec::new() };
-        let registry = self.cx.registry.lock();
-        let namesakes = registry.endpoints.with(Key::Identity(name));
-        namesakes.filter(|it| it.exposed == Some(service.container.runtime)).map(|it| it.id.clone()).collect()
-    }
-
     /// Returns the view of an endpoint, unless it has been detached.
     pub fn view(self, id: &EndpointId) -> Option<EndpointView> {
         objects::endpoint_view(self.cx, self.managers, id).ok()
     }
 
-    /// Attaches `service` to `network`, in the namespace of the process `pid`.
+    /// Gives `target` an endpoint on `network`.
     ///
     /// # Errors
-    /// Fails if the process has exited, or for the same reasons as any other attach.
-    pub fn attach(self, network: &str, service: &Service, pid: u32) -> Result<(), Error> {
+    /// Fails for the same reasons as any other attach, or if the host's rules cannot be installed.
+    pub fn attach(self, network: &str, target: &Target) -> Result<(), Error> {
         let network = self.network(network)?;
-        let container = &service.container;
-        // Policies treat a container with too many labels as one whose labels are unknown.
-        let labels = Labels::default().with_container_labels(&container.labels);
-        let request = EndpointRequest {
-            exposed: Some(container.runtime),
-            publish: service.published.clone(),
-            aliases: service.names.iter().filter_map(|name| Container::field(name)).collect(),
-            container: Container {
-                id: Container::field(&container.id),
-                name: Container::field(&container.name),
-                net_admin: service.net_admin,
-                ..Container::default()
-            },
-            options: EndpointOptions {
-                labels: labels.unwrap_or_else(|_| Labels::default().with_unknown()),
-                web_port: service.web.map(|web| web.port),
-                web_scheme: service.web.map(|web| web.scheme),
-                ..EndpointOptions::default()
-            },
-            ..EndpointRequest::default()
-        };
+        let Target { exposed, container, aliases, options } = target.clone();
+        let request = EndpointRequest { exposed: Some(exposed), container, aliases, options, ..Default::default() };
 
-        let namespace = target::locate(self.cx, &Target::Pid(pid))?;
-        let workload = Workload { request, namespace, handoff: None };
-        pipeline::attach(self.cx, self.managers, network.id.as_str(), &workload).map(drop)
+        self.managers.exposed.with_namespace(self.cx, |namespace| {
+            let workload = Workload { request, namespace, handoff: None };
+            pipeline::attach(self.cx, self.managers, network.id.as_str(), &workload).map(drop)
+        })
+    }
+
+    /// Makes the endpoint `id` lead to `target`. It keeps its address.
+    ///
+    /// # Errors
+    /// Fails if its record cannot be written, or if the rules cannot be installed.
+    pub fn update(self, id: &EndpointId, target: &Target) -> Result<(), Error> {
+        let _guard = self.cx.locks.endpoint(id);
+        let Some(current) = self.cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
+        let Target { exposed, container, aliases, options } = target.clone();
+        persist::update_endpoint(
+            self.cx,
+            &Endpoint { exposed: Some(exposed), container, aliases, options, ..current },
+        )?;
+
+        self.managers.deliver_changes(self.cx);
+        self.managers.exposed.converge(self.cx)
+    }
+
+    /// Asks the DHCP server of `network` whether it has no address left. Takes up to seven seconds.
+    pub fn pool_seems_full(self, network: &str) -> bool {
+        self.network(network).is_ok_and(|network| self.managers.dhcp.pool_seems_full(self.cx, &network))
     }
 
     /// Detaches an endpoint. Its address stays reserved for its container.
@@ -162,23 +180,11 @@ impl<'a> Exposed<'a> {
         detach::lock_and_detach(self.cx, self.managers, id)
     }
 
-    /// Returns the names of the containers that were exposed and whose addresses are kept, by container ID.
-    pub fn stopped(self) -> BTreeMap<String, String> {
-        let registry = self.cx.registry.lock();
-        let mut stopped = BTreeMap::new();
-        for (_, Holder { container, .. }) in former_holders(&registry) {
-            if let (Some(id), Some(name)) = (&container.id, &container.name) {
-                stopped.insert(id.to_string(), name.to_string());
-            }
-        }
-        stopped
-    }
-
-    /// Gives up the address and the lease of the detached `container`, which is no longer to be exposed.
-    pub fn release(self, container: &str) {
+    /// Gives up the address and the lease of the detached container `name`, which is no longer to be exposed.
+    pub fn release(self, name: &str) {
         let mut registry = self.cx.registry.lock();
         for (key, holder) in former_holders(&registry) {
-            if holder.container.id.as_ref().is_some_and(|id| id.as_str() == container) {
+            if holder.container.name.as_ref().is_some_and(|own| own.as_str() == name) {
                 registry.update_ledger(Input::Erase(key, Box::new(holder)));
             }
         }

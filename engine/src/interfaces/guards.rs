@@ -32,7 +32,7 @@ pub(crate) fn guarded_plan(cx: &Context, network: &Network, endpoint: &Endpoint)
 
 /// Returns the desired state of a guard's uplink and port, or `None` if the endpoint has no guard.
 pub(crate) fn guard_links(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<[LinkPlan; 2]> {
-    if !network.settings.guards(&endpoint.container) {
+    if !endpoint.is_guarded(network) {
         return None;
     }
     plan::guard::links(network, endpoint, parent_mtu(cx, network))

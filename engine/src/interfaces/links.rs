@@ -189,7 +189,7 @@ pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, lin
 fn repeating_parent(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<u32> {
     let is_bridged = network.settings.driver == model::Driver::Macvlan { mode: model::MacvlanMode::Bridge };
     // Frames from the parent would bypass a guard, although the container can choose their MAC address.
-    if !is_bridged || network.settings.guards(&endpoint.container) {
+    if !is_bridged || endpoint.is_guarded(network) {
         return None;
     }
 

@@ -26,6 +26,11 @@ pub(crate) fn transit_path(cx: &Context) -> PathBuf {
     namespace_dir(cx).join(plan::wireguard::NAMESPACE)
 }
 
+/// Returns the mount path of the namespace that holds the exposed addresses.
+pub(crate) fn exposed_path(cx: &Context) -> PathBuf {
+    namespace_dir(cx).join(plan::exposed::NAMESPACE)
+}
+
 /// Lists the daemon's namespaces.
 pub(crate) fn all_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error> {
     let dir = namespace_dir(cx);
@@ -58,14 +63,14 @@ pub(crate) fn unrecorded_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error>
         return Ok(Vec::new());
     }
 
-    // The transit namespace belongs to no network, and its manager removes it.
-    let mut needed = BTreeSet::from([transit_path(cx)]);
+    // These two belong to no network, and their managers remove them.
+    let mut needed = BTreeSet::from([transit_path(cx), exposed_path(cx)]);
     for network in registry.networks.values().filter(|network| registry.is_on(&network.id)) {
         needed.insert(namespace_path(cx, network));
     }
     for endpoint in registry.endpoints.values() {
         let network = registry.networks.get(&endpoint.network);
-        if network.is_none_or(|network| network.settings.guards(&endpoint.container)) {
+        if network.is_none_or(|network| endpoint.is_guarded(network)) {
             needed.insert(guards::guard_path(cx, &endpoint.id));
         }
     }

@@ -86,7 +86,7 @@ fn drift(cx: &Context, endpoint: &Endpoint, links: &[LinkPlan]) -> Result<Vec<pl
 
 impl Manager for GuardManager {
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if !network.settings.guards(&endpoint.container) {
+        if !endpoint.is_guarded(network) {
             return Ok(());
         }
 
@@ -101,7 +101,7 @@ impl Manager for GuardManager {
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.guards(&endpoint.container) {
+        if endpoint.is_guarded(network) {
             cx.filters.forget_segment(&Segment::Guard(endpoint.id.clone()));
         }
         Ok(())

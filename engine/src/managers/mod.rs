@@ -9,6 +9,7 @@ pub(crate) mod bonds;
 pub(crate) mod dhcp;
 pub(crate) mod dns;
 pub(crate) mod egress;
+pub(crate) mod exposed;
 pub(crate) mod floating;
 pub(crate) mod guard;
 pub(crate) mod host_access;

@@ -14,6 +14,7 @@ use crate::managers::bonds::BondManager;
 use crate::managers::dhcp::{DhcpManager, lease_keys};
 use crate::managers::dns::DnsManager;
 use crate::managers::egress::{EgressManager, subnets};
+use crate::managers::exposed::ExposedManager;
 use crate::managers::floating::FloatingManager;
 use crate::managers::guard::GuardManager;
 use crate::managers::host_access::HostAccessManager;
@@ -39,6 +40,7 @@ pub(crate) struct Managers {
     pub(crate) dhcp: Arc<DhcpManager>,
     pub(crate) probe: Arc<ProbeManager>,
     pub(crate) dns: Arc<DnsManager>,
+    pub(crate) exposed: Arc<ExposedManager>,
     pub(crate) floating: Arc<FloatingManager>,
     pub(crate) guard: Arc<GuardManager>,
     pub(crate) host_access: Arc<HostAccessManager>,
@@ -62,6 +64,7 @@ impl Managers {
         let host_access = Arc::new(HostAccessManager::new(Arc::clone(&probe)));
         let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&board), Arc::clone(&host_access)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
+        let exposed = Arc::new(ExposedManager::default());
         let floating = Arc::new(FloatingManager::default());
         let guard = Arc::new(GuardManager::new(dhcp.clone()));
         let egress = Arc::new(EgressManager::default());
@@ -88,6 +91,7 @@ impl Managers {
             // Policies must be in force before a path is restored.
             policy.clone(),
             Arc::new(PortManager::default()),
+            exposed.clone(),
             egress.clone(),
             Arc::new(MssClampManager::default()),
             overlay.clone(),
@@ -109,6 +113,7 @@ impl Managers {
             dhcp,
             probe,
             dns,
+            exposed,
             floating,
             guard,
             host_access,

@@ -28,6 +28,8 @@ pub(crate) enum Owner {
     Sandbox(NamespaceId),
     /// The routing of a container on several networks.
     Routing(NamespaceId),
+    /// The namespace of the exposed addresses.
+    Exposed,
 }
 
 impl Owner {
@@ -35,6 +37,7 @@ impl Owner {
     fn describe(&self, table: &str) -> String {
         match self {
             Self::Host => table.to_owned(),
+            Self::Exposed => format!("{table} of the exposed addresses"),
             Self::Overlay(id) => format!("{table} of network {}", id.short()),
             Self::Endpoint(id) => format!("{table} of endpoint {}", id.short()),
             Self::Sandbox(id) | Self::Routing(id) => format!("{table} of namespace {}", id.inode),

@@ -183,7 +183,7 @@ impl LocalEndpoints {
         }
     }
 
-    /// Updates an existing endpoint's addresses, routes, aliases, identity, readiness and published ports.
+    /// Updates an existing endpoint's addresses, routes, aliases, identity, readiness and ports.
     pub(crate) fn update(&mut self, endpoint: &Endpoint) {
         self.unindex(&endpoint.id);
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
@@ -196,6 +196,9 @@ impl LocalEndpoints {
         local.endpoint.identified = endpoint.identified;
         local.endpoint.not_ready = endpoint.not_ready;
         local.endpoint.published.clone_from(&endpoint.published);
+        local.endpoint.exposed.clone_from(&endpoint.exposed);
+        local.endpoint.options.web_port = endpoint.options.web_port;
+        local.endpoint.options.web_scheme = endpoint.options.web_scheme;
 
         self.reindex();
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
@@ -396,6 +399,9 @@ fn differs_from_stored(own: &Endpoint, stored: &Endpoint) -> bool {
         || own.learned != stored.learned
         || own.not_ready != stored.not_ready
         || own.published != stored.published
+        || own.exposed != stored.exposed
+        || own.options.web_port != stored.options.web_port
+        || own.options.web_scheme != stored.options.web_scheme
 }
 
 fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {

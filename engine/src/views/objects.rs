@@ -275,7 +275,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         namespace: endpoint.attachment.namespace.clone(),
         sandbox: sandbox.map(|s| s.name.to_string()),
         owner: endpoint.owner.clone(),
-        exposed: endpoint.exposed,
+        exposed: endpoint.exposed.clone(),
         web_port: plan::ports::web_port(network, endpoint),
         gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),

@@ -47,9 +47,9 @@ enum Command {
     /// no container restarts. The choice survives updates and reboots. Without arguments, this command lists the
     /// exposed services. If the network `lan` does not exist, it runs `trunkline setup` first.
     ///
-    /// The new address accepts only the ports that the container publishes on all of the host's addresses. It bypasses
-    /// the host's firewall. The labels `trunkline.name`, `trunkline.port` and `trunkline.scheme` work like the flags,
-    /// and `trunkline.expose=false` opts out.
+    /// The new address leads to the ports that the service already has on this host, so the host's firewall applies.
+    /// The labels `trunkline.name`, `trunkline.port` and `trunkline.scheme` work like the flags, and
+    /// `trunkline.expose=false` opts out. Without a service, `--name` and `--port` expose any TCP port of the host.
     Expose(crate::expose::Args),
     /// Run the daemon
     ///

@@ -26,13 +26,15 @@ pub enum KernelEvent {
         /// The deleted link's name.
         name: String,
     },
-    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), an IP address was added, renewed or
-    /// removed, or another program has changed the routing rules. Link-local addresses are ignored.
+    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), or an IP address was added, renewed or
+    /// removed. Link-local addresses are ignored.
     SandboxChanged(NamespaceId),
     /// A watched sandbox's namespace was destroyed (RTM_DELNSID).
     NamespaceGone(NamespaceId),
     /// A program such as `nft` changed the host's nftables rules (NFT_MSG_NEWGEN). Reported at most twice per second.
     RulesChanged,
+    /// An IPv4 routing rule of the host was added or removed (RTM_NEWRULE, RTM_DELRULE).
+    RoutingRulesChanged,
     /// Notifications were lost (ENOBUFS). The subscriber must reread all state.
     Overrun,
     /// A permanent neighbor or FDB entry was deleted from a VXLAN device in a watched overlay. The kernel reports only

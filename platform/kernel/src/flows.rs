@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::{PortMap, PortProtocol};
 use plan::egress::{EgressRules, Publication};
+use plan::nft::exposed::ExposedRules;
 
 /// The addresses of the packets in one direction of a flow. The ports are 0 for protocols that have none.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +52,12 @@ pub fn bypasses_map(flow: &Flow, map: &PortMap, own: &[IpAddr]) -> bool {
     let is_established = protocol == PortProtocol::Tcp && flow.assured;
     let is_untranslated = flow.reply.source == asked && map.target(protocol, asked.port()) != asked.port();
     own.contains(&asked.ip()) && is_untranslated && !is_established
+}
+
+/// Returns whether a `flow` in the namespace of the exposed addresses leads elsewhere than a new one would.
+pub fn bypasses_forwards(flow: &Flow, rules: &ExposedRules) -> bool {
+    let asked = flow.original.destination;
+    flow.protocol.is_some_and(|protocol| rules.target(protocol, asked).unwrap_or(asked) != flow.reply.source)
 }
 
 /// Returns whether `flow` must be deleted. `active` holds the egress addresses whose flows are valid, and `local` holds

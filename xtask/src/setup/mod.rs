@@ -51,7 +51,8 @@ pub(crate) fn for_kernel_reboot() -> Result<(), Error> {
 
 /// Installs what the release artifacts are tested with: Debian 12 and 13, OpenRC, rpm and an arm64 virtual machine.
 pub(crate) fn for_artifact_tests() -> Result<(), Error> {
-    packages::install(&[&[("qemu-system-aarch64", "qemu-system-arm"), ("depmod", "kmod"), ("cpio", "cpio")]])?;
+    services::unpack(&[services::QEMU_ARM])?;
+    packages::install(&[&[("depmod", "kmod"), ("cpio", "cpio")]])?;
     packages::install(&[packages::RELEASE])?;
     rootfs::install_servers()?;
     // OpenRC conflicts with systemd-sysv, so apt must plan to remove that.
@@ -71,7 +72,7 @@ pub(crate) fn for_platform_tests() -> Result<(), Error> {
 
 /// Installs the programs that the benchmarks build their networks with.
 pub(crate) fn for_benchmarks() -> Result<(), Error> {
-    let tools = &[("iptables-nft", "iptables"), ("wg", "wireguard-tools")];
+    let tools = &[("iptables-nft", "iptables"), ("wg", "wireguard-tools"), ("wrk", "wrk")];
     packages::install(&[packages::BUILD, packages::TOUR, packages::OVERLAY_DEMO, tools])?;
     services::unpack(&[services::BUSYBOX, services::ETCD])
 }

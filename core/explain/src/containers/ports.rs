@@ -121,11 +121,7 @@ pub(crate) fn displaced(case: &Case<'_>, host: &HostId, protocol: PortProtocol, 
 /// address instead, and one without a network of its own cannot publish any.
 fn publishes_on_host(case: &Case<'_>, found: &Found) -> bool {
     matches!(found.container.mode, NetworkMode::Network(_))
-        && found
-            .side(case)
-            .endpoints
-            .iter()
-            .all(|endpoint| endpoint.exposed.is_some() || case.inventory.is_overlay(&endpoint.network_id))
+        && found.side(case).endpoints.iter().all(|endpoint| case.inventory.is_overlay(&endpoint.network_id))
 }
 
 /// Formats ports as `80, 443 or 8080`.

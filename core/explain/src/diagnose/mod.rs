@@ -238,7 +238,7 @@ pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
     let client = reply.flow.destination.ip();
     let destination = if lan::is_simulated(client) { lan::routers(reply.from.endpoint()?).next()? } else { client };
     let handoff = Handoff { at, destination, gateway: None, table: None, mac: None };
-    // The interface of an exposed container has no prefix.
+    // The interface of an exposed address has no prefix.
     let is_neighbor =
         at.link.addresses.iter().chain(&reply.from.endpoint()?.addresses).any(|own| own.contains(&destination));
     if is_neighbor && handoff.is_vacant(reply.case) { Some(neighbor::unanswered(reply, &handoff)) } else { None }

@@ -8,14 +8,15 @@ use super::missing::{not_announced, of_finding};
 use super::names;
 use crate::case::Case;
 use crate::containers::{self, Found};
-use crate::runtime::{NetworkMode, Selector};
+use crate::runtime::Selector;
 use crate::{Cause, Step, StepKind};
 
 /// Finds the container that a user most likely expects at `name`, which is `label` in `.local`.
 pub(super) fn expected_at(case: &Case<'_>, name: &str, label: &str) -> Option<Found> {
     let services = case.observer.exposed().map(|report| report.services).unwrap_or_default();
-    let selector = match services.into_iter().find(|service| service.name.as_deref() == Some(name)) {
-        Some(service) => Selector::Id(service.runtime, service.container),
+    let service = services.into_iter().find(|service| service.name.as_deref() == Some(name));
+    let selector = match service.and_then(|service| Some((service.runtime?, service.container))) {
+        Some((runtime, container)) => Selector::Id(runtime, container),
         None => Selector::Label(label.to_owned()),
     };
     let matches = containers::on_host(case, &case.inventory.this, selector);
@@ -75,8 +76,7 @@ pub(super) fn of_container(case: &Case<'_>, name: &str, found: &Found, findings:
 
 fn endpoint_of<'a>(case: &Case<'a>, found: &Found) -> Option<&'a EndpointView> {
     let own = super::endpoints(case).find(|it| it.host == found.host && it.name == found.container.name);
-    // Unlike an ordinary endpoint, an exposed one does not serve the containers that share its namespace.
-    let mut shared = found.side(case).endpoints.into_iter().filter(|endpoint| endpoint.exposed.is_none());
+    let mut shared = found.side(case).endpoints.into_iter();
     own.or_else(|| shared.find(|endpoint| !case.inventory.is_overlay(&endpoint.network_id)))
 }
 
@@ -87,13 +87,7 @@ pub(super) fn way_to(case: &Case<'_>, found: &Found) -> String {
         return format!("Open {url} instead");
     }
 
-    if found.container.mode == NetworkMode::Host {
-        format!("{name} uses the host's network, so use the host's address with the service's port")
-    } else if lan_of(case, found).is_some() {
-        found.run(case, "restart")
-    } else {
-        expose(case, name)
-    }
+    if lan_of(case, found).is_some() { found.run(case, "restart") } else { expose(case, name) }
 }
 
 /// Returns the advice to expose the container `name`, or what keeps that command from working.
@@ -106,7 +100,10 @@ fn expose(case: &Case<'_>, name: &str) -> String {
     let report = match case.observer.try_expose(ExposeRequest { targets: vec![name.into()], ..Default::default() }) {
         Ok(report) => report,
         Err(reason) => {
-            let reason = model::split_hint(&reason).0;
+            let (reason, hint) = model::split_hint(&reason);
+            if let Some(hint) = hint.filter(|hint| hint.contains("--port")) {
+                return format!("Trunkline {reason}. To expose it anyway, {hint}");
+            }
             return format!(
                 "Trunkline {reason}. Connect it to a network on the LAN, or change its ports or labels and \
                  run `trunkline expose {name}`"

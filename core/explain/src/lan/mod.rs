@@ -3,6 +3,7 @@
 //! A container gets a simulated request through its parent interface, which needs no host access and passes the same
 //! port mappings, filters and policies as a real one. For any other destination, this host is the device.
 
+pub(crate) mod exposed;
 mod exposing;
 mod missing;
 pub(crate) mod names;
@@ -27,9 +28,6 @@ pub(crate) const DEVICE: &str = "LAN device";
 /// The interface identifier of the simulated IPv6 client. Neither SLAAC nor a person would choose it.
 const CLIENT_ID: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0x7472, 0x756e, 0x6b6c, 0x696e);
 
-const LASTING_RULE: &str = "A rule that you add by hand lasts until the container restarts. Also allow the interfaces \
-    lan+ in its own settings. For Gluetun, put \"iptables -A INPUT -i lan+ -j ACCEPT\" in /iptables/post-rules.txt";
-
 /// Returns the networks that devices on a LAN can reach.
 pub(crate) fn networks<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NetworkView> + use<'a> {
     case.inventory.networks.iter().filter(|network| network.driver != DriverKind::Overlay)
@@ -53,7 +51,7 @@ pub(crate) fn is_simulated(address: IpAddr) -> bool {
 /// Tests `path`, whose source is any device on the LAN.
 pub(crate) fn test<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
     let to = path.to.ip();
-    if let Some(endpoint) = endpoint_at(case, &path.destination, to) {
+    if let Some(endpoint) = endpoint_at(case, path.entry.as_ref().unwrap_or(&path.destination), to) {
         return simulate(case, path, endpoint)
             .or_else(|| broken(case, endpoint))
             .unwrap_or_else(|| from_host(case, path));
@@ -95,18 +93,17 @@ pub(crate) fn routers(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> {
     leased.map(IpAddr::V4).chain(endpoint.gateways.iter().copied())
 }
 
-fn simulate<'a>(case: &'a Case<'a>, path: &Path<'a>, endpoint: &EndpointView) -> Option<Tested> {
+fn simulate<'a>(case: &'a Case<'a>, path: &mut Path<'a>, endpoint: &EndpointView) -> Option<Tested> {
     let (subnet, from) = client(endpoint, path.to.ip())?;
-    let mut steps = Path { from: Some(from), ..path.clone() }.test(case).steps;
+    let mut simulated = Path { from: Some(from), ..path.clone() };
+    let mut steps = simulated.test(case).steps;
+    path.destination = simulated.destination;
     if steps.is_empty() {
         return None;
     }
 
     for step in steps.iter_mut().filter(|step| step.status == Status::Failed) {
         *step = for_all_devices(step.clone(), from, subnet);
-        if endpoint.exposed.is_some() && step.cause == Some(Cause::FirewallDrop) {
-            *step = step.clone().note(LASTING_RULE);
-        }
     }
     let summary = format!("A request from {from} is simulated on network {}", endpoint.network);
     steps.insert(0, Step::ok(StepKind::Switch, Place::default(), summary));

@@ -62,7 +62,7 @@ fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
     let mut senders = Vec::new();
     for network in networks.into_iter().take(MAX_NETWORKS) {
         let mut local = network.endpoints.iter().filter(|endpoint| endpoint.host == *this);
-        if let Some(endpoint) = local.find(|it| it.policy.is_none() && !network.settings.guards(&it.container))
+        if let Some(endpoint) = local.find(|it| it.policy.is_none() && !it.is_guarded(network))
             && let Some(link) = &endpoint.link
         {
             senders.push((Site { host: this.clone(), space: Space::Container(endpoint.id.clone()) }, link.clone()));

@@ -48,10 +48,7 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     if block.location.contains("from_internet") {
         return Some(fail("to other networks over IPv6, because it is not published").with_fix(publish));
     }
-    if block.location.contains("over_ipv6") {
-        return Some(fail("to other networks over IPv6").with_fix("Connect over IPv4"));
-    }
-    if !block.location.contains("private_port") && !block.location.contains("to_own_address") {
+    if !block.location.contains("private_port") {
         return None;
     }
 
@@ -70,19 +67,11 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     Some(step.with_fix(fix_for_url(case, leg.to, &closed).unwrap_or(publish)))
 }
 
-/// Returns false if the endpoint is exposed, and does not publish the TCP `port`.
-fn is_open(endpoint: &EndpointView, port: u16) -> bool {
-    let mut tcp = endpoint.published.iter().filter(|ports| ports.protocol == PortProtocol::Tcp);
-    endpoint.exposed.is_none() || tcp.any(|it| it.host_ports().contains(&port) || it.endpoint_ports().contains(&port))
-}
-
 /// Returns `url` with a port that leads to one of the `open` ones.
 fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> {
     let map = PortMap::new(&endpoint.published);
-    let mut ports = [Scheme::Http, Scheme::Https]
-        .map(Scheme::default_port)
-        .into_iter()
-        .filter(|port| *port != url.port && is_open(endpoint, *port));
+    let mut ports =
+        [Scheme::Http, Scheme::Https].map(Scheme::default_port).into_iter().filter(|port| *port != url.port);
     let port = ports.find(|port| open.contains(&map.target(PortProtocol::Tcp, *port)))?;
     Some(Url::of(&url.host, port))
 }
@@ -90,24 +79,15 @@ fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> 
 /// Returns the fix for a URL whose port leads to no listener, if the container listens on another.
 pub(crate) fn fix_for_url(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<String> {
     let url = case.url.as_ref()?;
-    let endpoint = super::endpoint_at(case, side, closed.address)?;
+    let Some(endpoint) = super::endpoint_at(case, side, closed.address) else {
+        return super::exposed::other_port(case, url, &closed.open);
+    };
     if let Some(other) = working_url(url, endpoint, &closed.open) {
         return Some(format!("Open {other} instead"));
     }
 
     let name = &side.name;
-    let port = closed
-        .open
-        .iter()
-        .copied()
-        .filter(|port| expose::may_serve_web(*port))
-        .min_by_key(|port| !is_open(endpoint, *port))?;
-    if !is_open(endpoint, port) {
-        return Some(format!("Correct its ports so that they lead to port {port}, and recreate {name}"));
-    }
-    if endpoint.exposed.is_some() && crate::remedy::is_plain(name) {
-        return Some(case.run_in(side.site.as_ref()?, "", &format!("trunkline expose {name} --port {port}")));
-    }
+    let port = closed.open.iter().copied().find(|port| expose::may_serve_web(*port))?;
 
     let other = Url::of(&url.host, port);
     if closed.is_forwarded {

@@ -26,6 +26,7 @@ impl<'a> Path<'a> {
         let inventory = case.inventory;
         let mut sites = BTreeSet::<Site>::from_iter(inventory.sites(&self.source, &self.destination));
         sites.extend(inventory.sites(&self.destination, &self.source));
+        sites.extend(self.entry.as_ref().and_then(|entry| entry.site.clone()));
 
         let mut traced = Vec::new();
         let mut was_soliciting = false;
@@ -33,11 +34,12 @@ impl<'a> Path<'a> {
             let is_last = number == MAX_ROUNDS;
             let flow = case.flow(self.protocol, self.from, self.to);
             let wait_ms = if traced.is_empty() { FIRST_WAIT_MS } else { WAIT_MS };
-            let site = self.source.site.as_ref().or(self.destination.site.as_ref())?;
+            let receiver = self.entry.as_ref().unwrap_or(&self.destination);
+            let site = self.source.site.as_ref().or(receiver.site.as_ref())?;
             let action = if self.source.site.is_some() {
                 Action::Probe { flow, wait_ms }
             } else {
-                let network = self.destination.endpoint().map(|endpoint| endpoint.network.clone());
+                let network = receiver.endpoint().map(|endpoint| endpoint.network.clone());
                 Action::Simulate { flow, wait_ms, network, is_unused: self.from.is_some_and(lan::is_simulated) }
             };
             let (round, answer) = Round::run(case, &sites, flow, &traced, || case.act(site, action));

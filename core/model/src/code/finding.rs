@@ -202,6 +202,10 @@ finding_codes! {
             "A service that `trunkline expose` should give a URL has none. Its ports on the host are not affected.",
             "Correct the cause that the message describes. The daemon keeps trying.",
             caused_by: [PARENT];
+        ExposeBlocked = "expose_blocked",
+            "The host's firewall keeps the LAN from an exposed service, as it does at the service's old URL.",
+            "If that is unintended, allow the host's port in that firewall.",
+            severity: Warning;
         ContainerNetworkLost = "container_network_lost",
             "A container runs without one of its networks, which Docker removed from it after a failed start.",
             "Correct the cause that the message describes. The daemon then connects the container again.";

@@ -66,10 +66,10 @@ pub struct EndpointView {
     pub sandbox: Option<String>,
     /// Container that owns the endpoint, if a container runtime created it.
     pub owner: Option<Owner>,
-    /// The container's runtime, if `trunkline expose` attached it. Such an endpoint accepts only its published ports,
-    /// and sends only replies.
+    /// The service to which the endpoint leads, if `trunkline expose` created it. `path` and `namespace` are then
+    /// those of the daemon's namespace for all exposed addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exposed: Option<Runtime>,
+    pub exposed: Option<crate::ExposedTarget>,
     /// The container's port to which its URL on the LAN leads, from a label, an option or a mapping of port 80 or 443.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub web_port: Option<WebPort>,
@@ -127,7 +127,12 @@ impl EndpointView {
 
     /// Returns the runtime of the endpoint's container.
     pub fn runtime(&self) -> Option<Runtime> {
-        self.owner.as_ref().map(|owner| owner.runtime).or(self.exposed)
+        self.owner.as_ref().map(|owner| owner.runtime).or_else(|| self.exposed.as_ref()?.runtime)
+    }
+
+    /// Works like [`crate::Endpoint::is_guarded`].
+    pub fn is_guarded(&self, network: &super::NetworkView) -> bool {
+        network.settings.guards(&self.container) && self.exposed.is_none()
     }
 
     /// Returns the URL of its `web_port`, with its best `.local` name or else its first address.
@@ -151,7 +156,7 @@ impl EndpointView {
             return false;
         }
 
-        // Redacted views and the records of other hosts may lack the namespace. Exposed containers may share one.
+        // Redacted views and the records of other hosts may lack the namespace. Exposed services share one.
         if self.namespace.inode == 0 || (self.exposed.is_some() && other.exposed.is_some()) {
             return self.name == other.name && self.container.id == other.container.id;
         }

@@ -1,48 +1,144 @@
-//! The variant of the [table for ports](super::ports) that an [exposed](crate::exposed) endpoint gets.
+//! The tables for the [exposed](crate::exposed) addresses: one in their namespace, and one on the host.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use model::{FindingCode, PortMap, PortProtocol, PublishedPorts};
+use model::{FindingCode, Forward, MacAddr, PortProtocol};
 
 use super::element::Field;
-use super::{Element, Table, Text, ports, replies};
-use crate::LinkTag;
-use crate::ports::{Exposure, Surroundings};
+use super::{Element, InterfaceName, Table, Text};
+use crate::exposed::{INNER_MAC, MARK, TAG, reply_mark};
 
-const TO_BRIDGE: &str = "${protocol} dport ${published} dnat ip to ${bridge}:${own}";
+const NAME: &str = "trunkline-expose";
 
-/// Builds the table for the interface with `tag`, which has `addresses`.
-pub(super) fn table(tag: LinkTag, exposure: &Exposure, surroundings: &Surroundings, addresses: &[IpAddr]) -> Table {
-    let map = PortMap::new(&exposure.published);
-    let mut to_bridge = vec![ports::translations(&map, TO_BRIDGE)];
-    let mut open = Vec::new();
-    let own_ports = exposure.published.iter().map(|ports| PublishedPorts { host: ports.endpoint, ..*ports });
-    for ports in PublishedPorts::merged(own_ports.collect()) {
-        let rule = |text| Text::new(text).with("protocol", ports.protocol).with("ports", ports.endpoint_ports());
-        to_bridge.push(rule("${protocol} dport ${ports} dnat ip to ${bridge}"));
-        open.push(rule("${protocol} dport ${ports} accept"));
+/// The conntrack zone of the requests that come from the namespace.
+const LAN_ZONE: u16 = 0x746c;
+/// The bit that the zones of the host's own translations have.
+const LOCAL_ZONES: u16 = 0x8000;
+
+const NAT: &str = "${if_same} ip daddr ${address} ${protocol} dport ${ports} dnat ip to ${host}
+                   ${if_other} ip daddr ${address} ${protocol} dport ${ports} dnat ip to ${host}:${host_port}";
+
+const SET_MARK: &str = "ip daddr ${address} ct mark set ${value}";
+
+const REQUEST: &str = r"
+    ip daddr ${address} ${protocol} dport ${ports} ct original zone set ${zone} ip daddr set ${host} \
+        ${set_port} accept";
+
+const REPLY: &str = "ct original zone ${zone} meta l4proto ${protocol} ip saddr set ${address} ${set_port} accept";
+
+/// The inputs to both tables.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ExposedRules {
+    /// The open ports, each with its exposed address.
+    pub forwards: Vec<(Ipv4Addr, Forward)>,
+    /// The MAC addresses of the exposed endpoints.
+    pub macs: Vec<MacAddr>,
+    /// The IPv4 addresses of the host's other endpoints on the network.
+    pub siblings: Vec<IpAddr>,
+    /// The host's IPv4 addresses on the parent, starting with the one in the old URLs.
+    pub host_addresses: Vec<IpAddr>,
+    /// The interfaces through which the host reaches the LAN.
+    pub lan_links: Vec<InterfaceName>,
+    /// The parent, unless the host must translate the frames that it bridges there.
+    pub skipped_parent: Option<InterfaceName>,
+    /// Whether rules may change packet headers.
+    pub can_rewrite: bool,
+}
+
+impl ExposedRules {
+    /// Returns the host's socket to which a request for `asked` leads, unless that port is closed.
+    pub fn target(&self, protocol: PortProtocol, asked: SocketAddr) -> Option<SocketAddr> {
+        let (_, forward) = self.forwards.iter().find(|(address, forward)| {
+            *address == asked.ip() && forward.protocol == protocol && forward.ports().contains(&asked.port())
+        })?;
+        Some(SocketAddr::new(self.host_of(forward)?, forward.host_port.checked_add(asked.port() - forward.port)?))
     }
 
-    let common = Text::new(include_str!("exposed.nft"))
-        .with("bridge_translations", Text::from_iter(to_bridge).with("bridge", surroundings.bridge_address))
-        .with("translations", ports::translations(&map, ports::TRANSLATION))
-        .with("open", Text::from_iter(open))
-        .with("mark", crate::exposed::mark(surroundings.index))
-        .with("lookup_mark", crate::replies::MARK)
-        .with("tag", tag.0)
-        .with("table", ports::name(tag));
-    let fallback = Some(common.clone().with("deny", "drop"));
-    let mut rules = common.with("deny", "reject");
-    if exposure.published.iter().any(|ports| ports.protocol == PortProtocol::Udp) {
-        rules = Text::from_iter([rules, replies::udp_sources()]);
+    /// Returns `None` for an address that the host has lost, which may now be another machine's.
+    fn host_of(&self, forward: &Forward) -> Option<IpAddr> {
+        self.host_addresses.iter().copied().find(|own| forward.host_address.is_none_or(|named| named == *own))
     }
 
-    let mut table = Table { fallback, ..Table::new(ports::name(tag), FindingCode::ConfigurationDrift, rules) };
-    for address in addresses {
-        table.elements.insert(Element::address(["own4", "own6"], *address));
+    fn fill(&self, template: Text, (address, forward): &(Ipv4Addr, Forward)) -> Text {
+        template
+            .when("if_same", forward.port == forward.host_port)
+            .when("if_other", forward.port != forward.host_port)
+            .with("address", IpAddr::V4(*address))
+            .with("protocol", forward.protocol)
+            .with("ports", forward.ports())
+            .with("host", self.host_of(forward))
+            .with("host_port", forward.host_port)
     }
-    for prefix in &surroundings.prefixes {
-        table.elements.insert(Element::new("prefixes", [Field::Address(prefix.addr().into())]));
+
+    fn translations(&self) -> Text {
+        self.forwards.iter().map(|forward| self.fill(Text::new(NAT), forward)).collect()
+    }
+}
+
+/// Builds the namespace's table.
+pub fn inner(rules: &ExposedRules) -> Table {
+    let addresses: BTreeSet<Ipv4Addr> = rules.forwards.iter().map(|(address, _)| *address).collect();
+    let mark = |address| Text::new(SET_MARK).with("address", IpAddr::V4(address)).with("value", reply_mark(address));
+    let text = Text::new(include_str!("exposed.nft"))
+        .with("marks", Text::from_iter(addresses.into_iter().map(mark)))
+        .with("tag", TAG.0)
+        .with("mark", MARK)
+        .with("host_addresses", rules.host_addresses.clone())
+        .with("translations", rules.translations());
+
+    let elements = rules.siblings.iter().map(|address| Element::new("siblings", [Field::Address(*address)])).collect();
+    Table { elements, ..Table::new(Text::new(NAME), FindingCode::ConfigurationDrift, text) }
+}
+
+/// Builds the host's table.
+pub fn host(rules: &ExposedRules) -> Table {
+    let local = if rules.can_rewrite {
+        rewriting(rules)
+    } else {
+        Text::new(include_str!("exposed_local_nat.nft")).with("translations", rules.translations())
+    };
+    let text = Text::from_iter([Text::new(include_str!("exposed_host.nft")), local])
+        .with("lan_zone", LAN_ZONE)
+        .with("mark", MARK)
+        .with("lan_links", Vec::from_iter(&rules.lan_links));
+
+    let mut table = Table::new(Text::new(NAME), FindingCode::ConfigurationDrift, text);
+    for mac in rules.macs.iter().chain([&INNER_MAC]) {
+        table.elements.insert(Element::new("senders", [Field::Mac(*mac)]));
+    }
+    for (address, _) in &rules.forwards {
+        table.elements.insert(Element::new("addresses", [Field::Address(IpAddr::V4(*address))]));
     }
     table
+}
+
+fn rewriting(rules: &ExposedRules) -> Text {
+    let mut zones = BTreeSet::new();
+    let mut requests = Vec::new();
+    let mut replies = Vec::new();
+    for entry @ (address, forward) in &rules.forwards {
+        let Some(zone) = zones_for(*address, forward).find(|zone| !zones.contains(zone)) else { break };
+        zones.insert(zone);
+
+        let rule = |template, set_port| {
+            let set_port = if forward.port == forward.host_port { "" } else { set_port };
+            rules.fill(Text::new(template).with("zone", zone).with("set_port", set_port), entry)
+        };
+        requests.push(rule(REQUEST, "${protocol} dport set ${host_port}"));
+        replies.push(rule(REPLY, "${protocol} sport set ${ports}"));
+    }
+
+    Text::new(include_str!("exposed_local.nft"))
+        .with("skipped_parent", rules.skipped_parent.as_ref())
+        .with("requests", Text::from_iter(requests))
+        .with("replies", Text::from_iter(replies))
+}
+
+/// Returns all zones, starting with one that depends only on the address and the port. Open connections therefore keep
+/// theirs when other services come and go.
+fn zones_for(address: Ipv4Addr, forward: &Forward) -> impl Iterator<Item = u16> + use<> {
+    let [.., last] = address.octets();
+    let first = u16::from(last) << 7 | (forward.port % 61) << 1 | u16::from(forward.protocol == PortProtocol::Udp);
+    (0..LOCAL_ZONES).map(move |offset| (first + offset) | LOCAL_ZONES)
 }

@@ -3,14 +3,14 @@
 use model::{FindingCode, PortMap, PortProtocol};
 
 use super::element::Field;
-use super::{Element, Table, Text, exposed, replies};
+use super::{Element, Table, Text, replies};
 use crate::LinkTag;
 use crate::ports::{Exposure, Surroundings};
 
 /// Translates one port. The rules restate the packet's address, because Linux before 5.10.122, 5.15.47 and 5.19 accepts
 /// `dnat to :PORT` in an inet table but does nothing (`nft_nat_inet_eval` in net/netfilter/nft_nat.c).
-pub(super) const TRANSLATION: &str = "${protocol} dport ${published} dnat ip to ip daddr : ${own}
-                                      ${protocol} dport ${published} dnat ip6 to ip6 daddr : ${own}";
+const TRANSLATION: &str = "${protocol} dport ${published} dnat ip to ip daddr : ${own}
+                           ${protocol} dport ${published} dnat ip6 to ip6 daddr : ${own}";
 
 /// Returns the name of the table for the interface with `tag`.
 pub fn name(tag: LinkTag) -> Text {
@@ -19,16 +19,12 @@ pub fn name(tag: LinkTag) -> Text {
 
 /// Builds the table for the interface with `tag`, which is needed only if it translates or closes something.
 pub fn table(tag: LinkTag, exposure: &Exposure, surroundings: &Surroundings) -> Table {
-    if let Some(addresses) = &exposure.exposed {
-        return exposed::table(tag, exposure, surroundings, addresses);
-    }
-
     let map = PortMap::new(&exposure.published);
     let has_filter = exposure.filters_internet || !exposure.private.is_empty();
 
     let mut parts = Vec::new();
     if !map.is_empty() {
-        parts.push(Text::new(include_str!("ports.nft")).with("translations", translations(&map, TRANSLATION)));
+        parts.push(Text::new(include_str!("ports.nft")).with("translations", translations(&map)));
     }
     if has_filter {
         parts.push(filter(exposure));
@@ -62,12 +58,12 @@ pub fn table(tag: LinkTag, exposure: &Exposure, surroundings: &Surroundings) -> 
     table
 }
 
-/// Fills in `template` for each port in `map`.
-pub(super) fn translations(map: &PortMap, template: &'static str) -> Text {
+/// Returns the rules for each port in `map`.
+fn translations(map: &PortMap) -> Text {
     // A map would be shorter, but nft 1.0.6 crashes when it lists one that a later version wrote into a rule.
     let mut translations = Vec::new();
     for protocol in PortProtocol::ALL {
-        let rules = Text::new(template).with("protocol", protocol);
+        let rules = Text::new(TRANSLATION).with("protocol", protocol);
         for (published, own) in map.pairs(protocol) {
             translations.push(rules.clone().with("published", published).with("own", own));
         }

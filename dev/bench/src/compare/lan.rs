@@ -74,7 +74,7 @@ impl Project<'_> {
 }
 
 /// Sends a one-shot multicast DNS query (RFC 6762 section 5.1).
-fn resolve(name: &str) -> io::Result<IpAddr> {
+pub(super) fn resolve(name: &str) -> io::Result<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
     socket.send_to(&lookup::query(name), (Ipv4Addr::new(224, 0, 0, 251), 5353))?;

@@ -6,6 +6,7 @@ mod chart;
 mod cni;
 mod docker;
 mod encrypted;
+mod expose;
 pub(crate) mod instructions;
 mod lab;
 mod lan;
@@ -60,6 +61,8 @@ enum Part {
     Docker,
     /// A Compose project with leases and names, against Docker's macvlan driver with static addresses
     Lan,
+    /// An exposed URL, against Caddy and Docker's published port
+    Expose,
 }
 
 /// Runs the benchmark and returns its results as Markdown.
@@ -90,6 +93,11 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
             Part::Cni => cni::measure(&lab, &progress, args.rounds)?,
             Part::Docker => docker::measure(&lab, &progress, args.rounds, args.networks)?,
             Part::Lan => lan::measure(&lab, &progress, args.rounds)?,
+            Part::Expose => {
+                let (rows, memory) = expose::measure(&lab, &progress, args.rounds)?;
+                paragraphs.push(memory);
+                rows
+            }
         });
         progress.step("Cleaning up");
     }

@@ -327,3 +327,18 @@ fn host_without_a_usable_runtime_is_told_what_to_do() {
         json!({"parent": "auto", "dhcp": "true", "host_access": "true", "mdns": "true"})
     );
 }
+
+#[test]
+fn public_subnet_is_used_only_if_its_interface_is_named() {
+    let (host, router) = home();
+    router.add_address("eth0", "198.51.100.1/24").unwrap();
+    let script =
+        "ip address flush eth0; ip address add 198.51.100.10/24 dev eth0; ip route add default via 198.51.100.1";
+    host.run("sh", ["-ec", script]).unwrap();
+    let _server = dhcp_server(&router, "198.51.100");
+    let daemon = TestDaemon::start(&host).unwrap();
+
+    let setup = Setup::new();
+    setup.assert_fails(&daemon, "", "198.51.100.0/24 is not private");
+    assert_eq!(setup.report(&daemon, "--parent eth0")["parent"], "eth0");
+}

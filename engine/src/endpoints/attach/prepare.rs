@@ -108,7 +108,7 @@ fn detach_stale_conflicts(
     let registry = cx.registry.lock();
     let network = registry.network(network)?;
     let inside = registry.endpoints.inside(&attachment.namespace).into_iter().filter(|e| e.network == network.id);
-    let inside: Vec<Endpoint> = inside.cloned().collect();
+    let inside: Vec<Endpoint> = inside.filter(|endpoint| endpoint.exposed.is_none()).cloned().collect();
     let conflicting = conflicting_endpoints(&registry, network, request);
     drop(registry);
 

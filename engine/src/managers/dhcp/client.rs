@@ -104,11 +104,14 @@ pub(super) fn no_lease(network: impl ToString, reason: String) -> Error {
 
 /// Returns a user-facing explanation of why an exchange produced no lease.
 pub(super) fn describe_failure(cx: &Context, outcome: &Outcome, lan: &LanInterface) -> String {
+    let hint = "check that its pool has free addresses, which other devices need too";
     match outcome {
         Outcome::Rejected { server, reason: Some(reason) } => {
-            format!("DHCP server {server} rejected the request: {reason}")
+            format!("DHCP server {server} rejected the request: {reason}; hint: {hint}")
         }
-        Outcome::Rejected { server, reason: None } => format!("DHCP server {server} rejected the request"),
+        Outcome::Rejected { server, reason: None } => {
+            format!("DHCP server {server} rejected the request; hint: {hint}")
+        }
         Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
         _ => describe_silence(lan, &silence_problem(cx, lan, None)),
     }

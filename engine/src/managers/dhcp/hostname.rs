@@ -187,7 +187,7 @@ mod tests {
             let chosen = at_start(&fixture.cx, &network, &request, MacAddr([2; 6]), None);
             assert_eq!(chosen.as_deref(), expected, "{hostname}");
 
-            request.exposed = Some(model::Runtime::Docker);
+            request.exposed = Some(model::ExposedTarget { service: "web".into(), runtime: None, forwards: Vec::new() });
             request.container.hostname = None;
             assert_eq!(at_start(&fixture.cx, &network, &request, MacAddr([2; 6]), None), None);
         }

@@ -82,7 +82,7 @@ fn own_addresses(
 
         // A guarded container can add any address, including a neighbor's, but its guard passes only these.
         let is_proven = leased == Some(address.addr()) || plan::guard::is_autoconfigured(endpoint, found.addr());
-        if is_proven || !network.settings.guards(&endpoint.container) {
+        if is_proven || !endpoint.is_guarded(network) {
             own.push(address);
         }
     }
@@ -94,7 +94,7 @@ fn own_addresses(
 /// Returns the prefixes that routers have advertised for the link itself.
 fn on_link_prefixes(network: &Network, endpoint: &Endpoint, link: &ObservedLink) -> BTreeSet<IpNet> {
     // Such a container could invent a prefix to widen its own policy.
-    if network.settings.guards(&endpoint.container) && endpoint.has_user_namespace() {
+    if endpoint.is_guarded(network) && endpoint.has_user_namespace() {
         return BTreeSet::new();
     }
 

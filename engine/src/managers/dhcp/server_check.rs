@@ -104,6 +104,20 @@ impl DhcpManager {
         Some(has_responded || outcome != dhcp::Outcome::TimedOut(None))
     }
 
+    /// Returns whether the server renews the lease of a local endpoint, but then has no offer for a new client.
+    pub(crate) fn pool_seems_full(&self, cx: &Context, network: &Network) -> bool {
+        let Some(lan) = lan::lan_interface(cx, network) else { return false };
+        let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+        let leased = endpoints.iter().find_map(|endpoint| {
+            Some((endpoint, self.endpoints.lock().get(&endpoint.id)?.lease.as_ref()?.lease.clone()))
+        });
+        let Some((endpoint, lease)) = leased else { return false };
+
+        self.responds_to_renewal(cx, network, &lan, endpoint, &lease) == Some(true)
+            && ask_for_offer(cx, network, &lan) == Some(dhcp::Outcome::TimedOut(None))
+            && !cx.threads.is_stopping()
+    }
+
     /// Returns whether a server responds to a request for `lease`. Only a real renewal acts on the response, but a
     /// refusal by the lease's server brings that forward.
     fn responds_to_renewal(

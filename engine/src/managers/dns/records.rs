@@ -21,7 +21,7 @@ impl DnsManager {
         mut sources: Vec<IpAddr>,
     ) -> Option<DnsEndpoint> {
         let network = registry.networks.get(&endpoint.network)?;
-        if network.settings.guards(&endpoint.container) {
+        if endpoint.is_guarded(network) {
             // The container could otherwise pose as another client.
             sources.retain(|address| plan::guard::is_autoconfigured(endpoint, *address));
         }

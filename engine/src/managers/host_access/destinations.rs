@@ -34,7 +34,7 @@ impl Interface {
     fn observed(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Self {
         let learned = learned_addresses(cx, network, endpoint);
         // A guard passes only the assigned MAC address.
-        let mac = if network.settings.guards(&endpoint.container) { endpoint.ep_iface.mac } else { links.link.mac };
+        let mac = if endpoint.is_guarded(network) { endpoint.ep_iface.mac } else { links.link.mac };
         Self { mac, learned }
     }
 }

@@ -179,6 +179,7 @@ impl HostAccessManager {
         }
         drop(registry);
 
+        let _shared = cx.readings.share(namespace);
         for (network, endpoint) in &affected {
             let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
             if let Err(error) = self.configure_sandbox(cx, network, endpoint, &links) {

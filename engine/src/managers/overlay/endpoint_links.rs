@@ -145,7 +145,7 @@ pub(crate) fn endpoint_plan(
             let at = (overlay_ns.namespace.path.clone(), overlay_ns.namespace.id.clone());
             plan::overlay::endpoint(network, endpoint, Some(&at), overlay_ns.mtu)
         }
-        None if network.settings.guards(&endpoint.container) => guards::guarded_plan(cx, network, endpoint),
+        None if endpoint.is_guarded(network) => guards::guarded_plan(cx, network, endpoint),
         None => plan::endpoint(network, endpoint),
     }
 }

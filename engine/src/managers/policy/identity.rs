@@ -3,6 +3,12 @@
 use model::{Endpoint, Name, Network};
 use policy::{Compiled, Direction, Identity, Workload};
 
+/// Returns whether policies can select `endpoint`. An exposed one is only a way to a port of the host, so the policies
+/// of whatever serves that port apply instead.
+pub(super) fn is_selectable(endpoint: &Endpoint) -> bool {
+    endpoint.exposed.is_none()
+}
+
 /// Returns the identity of a local or remote endpoint.
 pub(crate) fn identity(network: &Network, endpoint: &Endpoint) -> Identity {
     let container = endpoint.is_identified().then(|| workload(endpoint));

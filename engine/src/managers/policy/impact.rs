@@ -31,7 +31,7 @@ pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
     let remote = others.iter().filter(|endpoint| endpoint.host != cx.this_host.id);
 
     let mut members = Vec::new();
-    for endpoint in registry.endpoints.values().chain(remote) {
+    for endpoint in registry.endpoints.values().chain(remote).filter(|endpoint| identity::is_selectable(endpoint)) {
         let Some(network) = registry.networks.get(&endpoint.network) else { continue };
         let is_local = endpoint.host == cx.this_host.id;
         let host =
@@ -44,7 +44,7 @@ pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
             subject,
             identity: identity::identity(network, endpoint),
             is_l3s,
-            is_unguarded: !network.settings.driver.is_overlay() && !network.settings.guards(&endpoint.container),
+            is_unguarded: !network.settings.driver.is_overlay() && !endpoint.is_guarded(network),
         });
     }
 

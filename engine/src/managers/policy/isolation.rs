@@ -22,6 +22,7 @@ impl PolicyManager {
             };
             endpoints
                 .into_iter()
+                .filter(|endpoint| identity::is_selectable(endpoint))
                 .filter_map(|endpoint| {
                     let network = registry.networks.get(&endpoint.network)?;
                     Some((endpoint.id.clone(), identity::identity(network, endpoint)))
@@ -72,7 +73,7 @@ impl PolicyManager {
         }
 
         let mut found = Vec::new();
-        for endpoint in endpoints {
+        for endpoint in endpoints.iter().filter(|endpoint| identity::is_selectable(endpoint)) {
             let identity = identity::identity(network, endpoint);
             let is_in_doubt = identity.container.is_none()
                 || compiled.policies().iter().any(|policy| policy.may_select(&identity) && !policy.selects(&identity));

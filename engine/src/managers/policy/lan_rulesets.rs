@@ -42,7 +42,8 @@ fn peer(network: &Network, endpoint: &Endpoint) -> Peer {
 }
 
 fn lan_of<'a>(registry: &'a Registry, endpoint: &Endpoint) -> Option<&'a Network> {
-    registry.networks.get(&endpoint.network).filter(|network| !network.settings.driver.is_overlay())
+    let network = registry.networks.get(&endpoint.network)?;
+    (!network.settings.driver.is_overlay() && identity::is_selectable(endpoint)).then_some(network)
 }
 
 /// Returns an endpoint's network and its description as a peer, unless it is on an overlay.
@@ -129,7 +130,7 @@ impl SandboxFirewalls {
             .endpoints
             .values()
             .filter(|endpoint| !self.guarded.contains_key(&endpoint.id) && !self.stale.contains(&endpoint.id))
-            .filter(|endpoint| lan_of(&registry, endpoint).is_some_and(|lan| !lan.settings.guards(&endpoint.container)))
+            .filter(|endpoint| lan_of(&registry, endpoint).is_some_and(|lan| !endpoint.is_guarded(lan)))
             .cloned()
             .collect();
         drop(registry);
@@ -145,9 +146,10 @@ impl SandboxFirewalls {
         // The next commit retries after a failure.
         self.stale.insert(id.clone());
         let found = cx.registry.lock().endpoint_with_network(id);
+        let found = found.filter(|(_, endpoint)| identity::is_selectable(endpoint));
         let Some((network, endpoint)) = found else { return self.unload(cx, id, None) };
 
-        let has_guard = network.settings.guards(&endpoint.container);
+        let has_guard = endpoint.is_guarded(&network);
         let identity = identity::identity(&network, &endpoint);
         if !identity::is_isolated(compiled, &identity) {
             return self.unload(cx, id, (!has_guard).then_some(&endpoint));
@@ -260,6 +262,7 @@ fn add_peers(cx: &Context, network: &Network, ruleset: &mut Ruleset) {
     let peers: Vec<(EndpointId, Peer)> = {
         let registry = cx.registry.lock();
         let all = registry.remote.on(&network.id).into_iter().chain(registry.endpoints.on(&network.id));
+        let all = all.filter(|endpoint| identity::is_selectable(endpoint));
         all.map(|endpoint| (endpoint.id.clone(), peer(network, endpoint))).collect()
     };
 

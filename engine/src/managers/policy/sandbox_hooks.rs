@@ -23,11 +23,12 @@ impl PolicyManager {
     pub(super) fn need(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
         let compiled = self.source.compiled(cx);
         let is_isolated = compiled.covers(network.name.as_str())
+            && identity::is_selectable(endpoint)
             && identity::is_isolated(&compiled, &identity::identity(network, endpoint));
 
         if !is_isolated {
             SandboxNeed::None
-        } else if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
+        } else if network.settings.driver.is_overlay() || endpoint.is_guarded(network) {
             SandboxNeed::Configure
         } else {
             SandboxNeed::Hold
@@ -53,7 +54,7 @@ impl PolicyManager {
 
     /// Rejects a new endpoint whose policies could not be enforced. Docker's containers are identified only at `Join`.
     pub(super) fn admit(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.guards(&endpoint.container) && self.need(cx, network, endpoint) != SandboxNeed::None {
+        if endpoint.is_guarded(network) && self.need(cx, network, endpoint) != SandboxNeed::None {
             // A rootless container's user can bring the interface up as soon as it exists.
             return self.enforce_sandbox(cx, network, endpoint);
         }

@@ -121,10 +121,6 @@ impl PortManager {
     fn follow_sandbox(&self, cx: &Context, namespace: &NamespaceId) {
         let inside: Vec<Endpoint> = cx.registry.lock().endpoints.inside(namespace).into_iter().cloned().collect();
         for endpoint in &inside {
-            if endpoint.exposed.is_some() {
-                // A VPN client may flush all rules before it brings up its tunnel.
-                cx.nftables.repair(&Owner::Endpoint(endpoint.id.clone()));
-            }
             self.refresh(cx, &endpoint.id);
         }
     }
@@ -182,7 +178,7 @@ fn may_have_table(network: &Network, endpoint: &Endpoint) -> bool {
     let has_mappings =
         ports::is_supported(network) && (!endpoint.published.is_empty() || endpoint.web_port().is_some());
     let is_router = !network.settings.driver.is_overlay() && endpoint.container.net_admin;
-    has_mappings || filters_internet || blocks_routing || is_router || endpoint.exposed.is_some()
+    endpoint.exposed.is_none() && (has_mappings || filters_internet || blocks_routing || is_router)
 }
 
 /// Plans a local endpoint, together with the other networks of its container and the other containers of its project.

@@ -1,5 +1,5 @@
 //! Keeps the rules of [`plan::replies`] in each sandbox that has a LAN interface and another network, and
-//! those of [`plan::host_gateway`] and [`plan::exposed`].
+//! those of [`plan::host_gateway`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use kernel::Netns;
 use model::{Endpoint, NamespaceId, Network};
-use plan::exposed::ExposedLink;
 use plan::nft::Table;
 use plan::replies::{self, Uplink};
 use plan::{LinkTag, ObservedKind, ObservedLink, Op, Route};
@@ -62,7 +61,7 @@ impl RouteManager {
     /// Brings the rules in the sandbox of `endpoint` up to date, if it is or was on a LAN.
     pub(super) fn route_replies(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let netns = namespaces::netns_of(&endpoint.attachment);
-        if netns == Netns::Host || network.settings.driver.is_overlay() {
+        if netns == Netns::Host || network.settings.driver.is_overlay() || endpoint.exposed.is_some() {
             return Ok(());
         }
 
@@ -115,20 +114,15 @@ fn converge(
     let mut links = sandbox::observe_all(cx, netns)?;
     // The other links are the container's own, such as its tunnels.
     links.retain(|link| link.info.up && link.info.lower_elsewhere);
-    links.truncate(replies::LIMIT + attached.iter().filter(|(_, endpoint)| endpoint.exposed.is_some()).count());
+    links.truncate(replies::LIMIT);
 
     let mut uplinks = Vec::new();
-    let mut exposed = Vec::new();
     // The caller's interface may be gone.
     let mut tag = LinkTag::of(caller.id.as_str());
     for link in &links {
         let owner = attached.iter().find(|(_, endpoint)| link.info.has_tag(LinkTag::of(endpoint.id.as_str())));
         if let Some((network, endpoint)) = owner {
             tag = LinkTag::of(endpoint.id.as_str());
-            if endpoint.exposed.is_some() {
-                exposed.push(ExposedLink::new(network, endpoint, link));
-                continue;
-            }
             let mut offered = plan::routes(network, endpoint);
             offered.retain(|route| route.settings.table.is_none());
             let host_gateways = host_gateway::addresses(&cx.registry.lock(), network, endpoint);
@@ -144,7 +138,7 @@ fn converge(
     }
 
     let rules = cx.kernel.routing_rules(netns)?;
-    let mut ops = replies::delta(&uplinks, &rules);
+    let ops = replies::delta(&uplinks, &rules);
     let namespace = &caller.attachment.namespace;
     // Without root, a container could otherwise choose the addresses in the host's table.
     if !caller.has_user_namespace() {
@@ -158,7 +152,6 @@ fn converge(
         declare(cx, &Owner::Routing(namespace.clone()), netns, table);
     }
 
-    ops.extend(plan::exposed::delta(&exposed, &uplinks, &rules));
     if !ops.is_empty() {
         cx.kernel.apply(netns, tag, &ops)?;
     }

@@ -198,7 +198,7 @@ fn update_endpoint(
         }
     }
 
-    if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
+    if network.settings.driver.is_overlay() || endpoint.is_guarded(network) {
         managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &endpoint))?;
     }
     sandbox_setup::configure_sandbox(cx, managers, network, &endpoint)?;

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use api::{Client, call};
-use expose::view::{ExposeReport, ExposeRequest, ExposeState};
+use expose::view::{ExposeReport, ExposeRequest, ExposeState, ExposedService};
 use model::ErrorCode;
 use model::web::{Scheme, UrlSettings};
 
@@ -18,7 +18,7 @@ use crate::{prompt, setup};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait while no further service becomes ready. That outlasts a DHCP attempt, whose error says why.
-const STALL_TIMEOUT: Duration = Duration::from_secs(75);
+const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -112,28 +112,25 @@ fn needs_setup(daemon: &mut Client, request: &ExposeRequest) -> Result<bool, Err
 
 fn change(session: &Session, request: &ExposeRequest, format: TextOrJson) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
-    let mut report = with_progress("Listing containers", || daemon.send(&call::expose(request)))?;
+    let activity = if request.undo { "Removing addresses" } else { "Listing containers" };
+    let mut report = with_progress(activity, || daemon.send(&call::expose(request)))?;
     let mut unfinished = Vec::new();
-    if !request.dry_run {
-        let activity = if request.undo { "Removing addresses" } else { "Requesting addresses and names" };
-        let settled = with_progress(activity, || await_services(&mut daemon, &report))?;
-        unfinished.clone_from(&settled.services);
+    if !request.dry_run && !request.undo {
+        report = with_progress("Requesting addresses and names", || await_services(&mut daemon, &report))?;
+        unfinished.clone_from(&report.services);
         unfinished.retain(|service| matches!(service.state, ExposeState::Pending | ExposeState::Failed));
-        if !request.undo || format == TextOrJson::Json {
-            report = settled;
-        }
     }
 
     match format {
         TextOrJson::Json => output::json(&report)?,
         TextOrJson::Text if request.undo => text::print_undone(&report, request.dry_run)?,
-        TextOrJson::Text => text::print_exposed(&report, request.dry_run)?,
+        TextOrJson::Text => text::print_exposed(&report, request)?,
     }
     if unfinished.is_empty() {
         return Ok(0);
     }
     let names = output::list(unfinished.iter().map(|service| &service.container));
-    let hint = "the daemon keeps trying, and `trunkline expose` shows its progress";
+    let hint = "correct the cause above, and run `trunkline expose` to see the result";
     let message = format!("the choice is saved, but is not in force for {names}; hint: {hint}");
     Err(Error::Setup { code: ErrorCode::CheckFailed, message })
 }
@@ -150,7 +147,7 @@ fn await_services(daemon: &mut Client, requested: &ExposeReport) -> Result<Expos
             if let Some(same) =
                 current.iter().find(|it| it.container == service.container && it.runtime == service.runtime)
             {
-                service.clone_from(same);
+                *service = ExposedService { is_new: service.is_new, ..same.clone() };
             }
         }
 

@@ -1,8 +1,9 @@
 //! Prints the results of `trunkline expose`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use expose::view::{ExposeReport, ExposeState, ExposedService};
+use expose::view::{ExposeReport, ExposeRequest, ExposeState, ExposedService};
+use model::PortProtocol;
 
 use crate::error::Error;
 use crate::output;
@@ -24,39 +25,47 @@ pub(super) fn print_list(report: &ExposeReport) -> Result<(), Error> {
 
 /// Prints the services that could be exposed.
 pub(super) fn print_offer(report: &ExposeReport) -> Result<(), Error> {
-    print_rows(&Vec::from_iter(report.services.iter().map(|service| row(service, ""))))?;
+    print_rows(&Vec::from_iter(report.services.iter().map(|service| row(service, &open_ports(service)))))?;
     output::line(&format!("\n{}", cost(report.services.len(), "would take")))
 }
 
 /// Prints the result of exposing services.
-pub(super) fn print_exposed(report: &ExposeReport, is_dry_run: bool) -> Result<(), Error> {
+pub(super) fn print_exposed(report: &ExposeReport, request: &ExposeRequest) -> Result<(), Error> {
+    let is_dry_run = request.dry_run;
     let is_plain =
         |it: &ExposedService| it.state == ExposeState::Exposed || (is_dry_run && it.state == ExposeState::Pending);
     let mut rows = Vec::new();
     for service in chosen(report) {
-        rows.push(if is_plain(service) { row(service, "") } else { row(service, &state(service)) });
+        let mut notes = Vec::from_iter(is_dry_run.then(|| open_ports(service)));
+        notes.extend((!is_plain(service)).then(|| state(service)));
+        rows.push(row(service, &notes.join("; ")));
     }
-    if rows.is_empty() {
-        output::line("No container publishes a web port on all of the host's addresses.")?;
+    if rows.is_empty() && report.warnings.is_empty() {
+        output::line("No container publishes a web port on the LAN.")?;
     }
     print_rows(&rows)?;
     output::line("")?;
 
     for service in report.services.iter().filter(|service| service.state == ExposeState::Skipped) {
-        output::line(&format!("Skipped {}: {}.", service.container, service.reason.as_deref().unwrap_or_default()))?;
+        let (reason, hint) = model::split_hint(service.reason.as_deref().unwrap_or_default());
+        let way = hint.map(|hint| format!(" To expose it, {hint}.")).unwrap_or_default();
+        output::line(&format!("Skipped {}: {reason}.{way}", service.container))?;
     }
-    for owner in BTreeSet::from_iter(chosen(report).filter_map(|service| service.behind.as_ref())) {
-        output::line(&format!("If {owner} has its own firewall, it needs the rule `-A INPUT -i lan+ -j ACCEPT`."))?;
+    if request.all && report.unpublished > 0 {
+        output::line(&format!("Skipped {} without a published port.", output::count(report.unpublished, "container")))?;
     }
 
-    let leases = chosen(report).filter(|service| is_plain(service)).count();
+    let leases = chosen(report).filter(|service| is_plain(service) && service.is_new).count();
     output::line(&cost(leases, if is_dry_run { "would take" } else { "takes" }))?;
     if is_dry_run {
         output::line("Nothing was changed. To apply this, omit --dry-run.")?;
-    } else if report.all {
-        output::line(
-            "New services are exposed automatically. To undo this, run `sudo trunkline expose --undo --all`.",
-        )?;
+    } else if request.all {
+        let undo = match report.undo.join(" ").as_str() {
+            "" => String::new(),
+            "--all" => " To undo this, run `sudo trunkline expose --undo --all`.".to_owned(),
+            added => format!(" To remove the new URLs, run `sudo trunkline expose --undo {added}`."),
+        };
+        output::line(&format!("New services are exposed automatically.{undo}"))?;
     }
     print_warnings(report);
     Ok(())
@@ -66,7 +75,7 @@ pub(super) fn print_exposed(report: &ExposeReport, is_dry_run: bool) -> Result<(
 pub(super) fn print_undone(report: &ExposeReport, is_dry_run: bool) -> Result<(), Error> {
     let verb = if is_dry_run { "Would remove" } else { "Removed" };
     for service in &report.services {
-        output::line(&format!("{verb} {} from {}.", location(service), service.container))?;
+        output::line(&format!("{verb} {} from {}.", location(service), owner(service)))?;
     }
     if report.services.is_empty() {
         output::line("No running service is affected.")?;
@@ -78,13 +87,31 @@ pub(super) fn print_undone(report: &ExposeReport, is_dry_run: bool) -> Result<()
 }
 
 fn chosen(report: &ExposeReport) -> impl Iterator<Item = &ExposedService> {
-    use ExposeState::{Exposed, Failed, Pending, Stopped};
-    report.services.iter().filter(|service| matches!(service.state, Exposed | Pending | Stopped | Failed))
+    use ExposeState::{Exposed, Failed, Pending, Removed, Stopped};
+    report.services.iter().filter(|service| matches!(service.state, Exposed | Pending | Stopped | Removed | Failed))
 }
 
 fn cost(leases: usize, verb: &str) -> String {
-    let leases = output::count(leases, "DHCP lease");
-    format!("This {verb} {leases}. On the new addresses, published ports bypass this host's firewall.")
+    let leases = if leases == 0 { "no new DHCP lease".to_owned() } else { output::count(leases, "DHCP lease") };
+    format!("This {verb} {leases}.")
+}
+
+fn owner(service: &ExposedService) -> &str {
+    if service.runtime.is_some() { &service.container } else { "this host" }
+}
+
+/// Lists every port that the service's address accepts, such as `opens 80, 8096, 7359/udp`.
+fn open_ports(service: &ExposedService) -> String {
+    let mut forwards = service.forwards.clone();
+    forwards.sort_by_key(|forward| (forward.protocol, forward.port));
+
+    let mut entries = Vec::new();
+    for forward in forwards {
+        let last = if forward.count > 1 { format!("-{}", forward.ports().end()) } else { String::new() };
+        let suffix = if forward.protocol == PortProtocol::Udp { "/udp" } else { "" };
+        entries.push(format!("{}{last}{suffix}", forward.port));
+    }
+    format!("opens {}", entries.join(", "))
 }
 
 fn location(service: &ExposedService) -> &str {
@@ -94,6 +121,7 @@ fn location(service: &ExposedService) -> &str {
 fn state(service: &ExposedService) -> String {
     match service.state {
         ExposeState::Stopped => "stopped".to_owned(),
+        ExposeState::Removed => "no container".to_owned(),
         ExposeState::Failed => "failed".to_owned(),
         ExposeState::Pending => "pending".to_owned(),
         _ => output::list(service.address),
@@ -104,9 +132,9 @@ fn state(service: &ExposedService) -> String {
 fn row(service: &ExposedService, note: &str) -> String {
     let ports = match service.port {
         Some(port) => format!("port {port}"),
-        None => output::list(&service.published),
+        None => "no web port".to_owned(),
     };
-    format!("{}\t{}\t{ports}\t{note}", location(service), service.container)
+    format!("{}\t{}\t{ports}\t{note}", location(service), owner(service))
 }
 
 fn print_rows(rows: &[String]) -> Result<(), Error> {
@@ -118,10 +146,14 @@ fn print_rows(rows: &[String]) -> Result<(), Error> {
 }
 
 fn print_warnings(report: &ExposeReport) {
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for service in chosen(report) {
         if let Some(reason) = &service.reason {
-            output::warn(&format!("{}: {reason}", service.container));
+            by_reason.entry(reason).or_default().push(&service.container);
         }
+    }
+    for (reason, containers) in by_reason {
+        output::warn(&format!("{}: {reason}", output::list(containers)));
     }
     for warning in &report.warnings {
         output::warn(warning);

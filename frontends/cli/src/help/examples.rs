@@ -42,7 +42,10 @@ trunkline expose --all --dry-run
 trunkline expose jellyfin --name movies --port 8096
 
 # Stop exposing it
-trunkline expose --undo jellyfin",
+trunkline expose --undo jellyfin
+
+# Give a name to a port of the host
+trunkline expose --name cockpit --port 9090",
     ),
     (
         "daemon",

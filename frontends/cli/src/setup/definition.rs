@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::{Client, ClientError, call};
+use ipnet::IpNet;
 use model::option::{ACCEPT_RA, DHCP, HOST_ACCESS, MDNS, PARENT};
 use model::view::{DryRun, NetworkView};
 use model::{DriverKind, ErrorCode, FindingCode, NetworkSpec, Parent};
@@ -35,10 +36,29 @@ pub(super) fn choose(
     if let Some(problem) = plan.dhcp_problem.take() {
         return Err(remedy::explain(args, daemon, &plan.parent, problem));
     }
+    if args.parent.is_none() {
+        check_private(&plan)?;
+    }
     if !has_ipv6() {
         report.notes.push("IPv6 is disabled on this host, so the network does not use it.".into());
     }
     Ok((spec, plan))
+}
+
+/// Fails unless the LAN has private addresses (RFC 1918). A router's or a rented server's default route leads to its
+/// provider instead.
+fn check_private(plan: &DryRun) -> Result<(), Error> {
+    let mut prefixes = plan.subnets.iter().map(|subnet| subnet.prefix);
+    let Some(public) = prefixes.find(|it| matches!(it, IpNet::V4(prefix) if !prefix.addr().is_private())) else {
+        return Ok(());
+    };
+    let parent = &plan.parent;
+    let message = format!(
+        "{parent} has the default route, but its subnet {public} is not private, so containers there may be open to the \
+         internet; hint: choose your LAN from `trunkline parent ls`, and run `trunkline setup --parent INTERFACE`. To use \
+         {parent} anyway, name it there"
+    );
+    Err(super::failure(ErrorCode::ParentRequired, message))
 }
 
 /// Prefers macvlan, and falls back to ipvlan if the daemon rejects that for the parent, as it does on Wi-Fi.

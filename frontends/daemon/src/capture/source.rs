@@ -27,6 +27,8 @@ const LIST_INTERVAL: Duration = Duration::from_millis(500);
 enum Selection {
     Namespace(NamespaceId),
     Network(NetworkId),
+    /// An exposed address, which shares its namespace with the others.
+    Exposed(model::EndpointId),
 }
 
 impl Selection {
@@ -42,13 +44,16 @@ impl Selection {
 
         let mut matches = endpoints.iter().filter(|endpoint| ids.contains(&endpoint.id));
         let first = matches.next().ok_or_else(not_running)?;
-        if let Some(other) = matches.find(|other| other.namespace != first.namespace) {
+        if let Some(other) = matches.find(|other| !other.is_same_container(first)) {
             let first = format!("{} ({})", first.name, first.id.short());
             let other = format!("{} ({})", other.name, other.id.short());
             let hint = "use an IP address or an ID from `trunkline endpoint ls`";
             return Err(target::ambiguous(format!(
                 "several containers match, such as {first} and {other}; hint: {hint}"
             )));
+        }
+        if first.exposed.is_some() {
+            return Ok((Self::Exposed(first.id.clone()), format!("the exposed address of {}", first.name)));
         }
         Ok((Self::Namespace(first.namespace.clone()), format!("container {}", first.name)))
     }
@@ -57,6 +62,7 @@ impl Selection {
         endpoints.retain(|endpoint| match self {
             Self::Namespace(namespace) => endpoint.namespace == *namespace,
             Self::Network(network) => endpoint.network_id == *network,
+            Self::Exposed(id) => endpoint.id == *id,
         });
         endpoints
     }

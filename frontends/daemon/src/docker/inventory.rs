@@ -53,10 +53,11 @@ impl Drop for Subscription {
 }
 
 impl Inventory {
-    pub(crate) fn new(runtime: Runtime, socket: PathBuf) -> Self {
+    /// Creates an empty list. The runtime gets up to `timeout` for each response.
+    pub(crate) fn new(runtime: Runtime, socket: PathBuf, timeout: Duration) -> Self {
         Self {
             runtime,
-            client: Client::new(socket),
+            client: Client::with_timeout(socket, timeout),
             subscription: None,
             ended: None,
             should_list: false,
@@ -240,6 +241,6 @@ fn is_short_id(text: &str) -> bool {
 }
 
 /// Returns whether the process `pid` exists. A zombie has no namespaces.
-pub(crate) fn is_alive(pid: u32) -> bool {
+fn is_alive(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}/ns/net")).exists()
 }

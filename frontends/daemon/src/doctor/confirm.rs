@@ -16,7 +16,7 @@ use crate::doctor::container::Container;
 use crate::doctor::sender::Sender;
 
 /// The time after which a diagnosis sends no more queries. One that outlasts its check still updates the board.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// The time after which a probe is repeated, even if its diagnosis is still running.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -84,7 +84,7 @@ impl Container<'_> {
             return self.blocked("the container's firewall drops even its own packets".into(), None);
         }
 
-        // `explain` sends IP packets, which an exposed container cannot.
+        // `explain` sends IP packets, which an exposed address cannot.
         let needs_diagnosis = self.endpoint.exposed.is_none();
         let (report, has_reply) =
             if needs_diagnosis { self.explain_and_retry(failure) } else { (None, (failure.retry)()) };
@@ -219,7 +219,7 @@ impl Container<'_> {
 }
 
 /// Returns the step that failed. A partial report can show only a rule that drops the probe, or intended silence.
-fn failed_step(report: Report) -> Option<Step> {
+pub(super) fn failed_step(report: Report) -> Option<Step> {
     let mut steps = report.steps.into_iter();
     if report.partial {
         return steps.find(|step| {
@@ -250,7 +250,7 @@ fn is_intended(step: &Step) -> bool {
 }
 
 /// Converts the first letter of a sentence to lowercase, unless it starts an acronym.
-fn clause(sentence: &str) -> String {
+pub(super) fn clause(sentence: &str) -> String {
     let mut text = sentence.to_owned();
     if !sentence.chars().nth(1).is_some_and(char::is_uppercase)
         && let Some(first) = text.get_mut(..1)

@@ -51,6 +51,7 @@ pub(super) struct Round<'a> {
     inventory: OnceLock<Option<Inventory>>,
     local_networks: OnceLock<Vec<NetworkView>>,
     listing: OnceLock<io::Result<Vec<Listed>>>,
+    exposed: OnceLock<Option<expose::Situation>>,
     /// The test of each diagnosis that is running.
     diagnoses: Mutex<Vec<&'static str>>,
     diagnosed: Condvar,
@@ -71,6 +72,7 @@ impl<'a> Round<'a> {
             inventory: OnceLock::new(),
             local_networks: OnceLock::new(),
             listing: OnceLock::new(),
+            exposed: OnceLock::new(),
             diagnoses: Mutex::default(),
             diagnosed: Condvar::new(),
             finished: Condvar::new(),
@@ -122,6 +124,11 @@ impl<'a> Round<'a> {
     /// Returns the containers of this host's runtimes, including stopped ones.
     pub(super) fn listing(&self) -> &io::Result<Vec<Listed>> {
         self.listing.get_or_init(|| survey::list(self.app, !self.is_background()))
+    }
+
+    /// Returns what is known about the exposed services, if there are any.
+    pub(super) fn exposed(&self) -> Option<&expose::Situation> {
+        self.exposed.get_or_init(|| self.app.exposer.as_ref()?.known_situation()).as_ref()
     }
 
     pub(super) fn time_left(&self) -> Duration {

@@ -20,6 +20,7 @@ use model::{ErrorCode, HostId, Installation, Timestamp};
 use tokio::sync::Semaphore;
 
 use crate::app::{self, App, Payload};
+use crate::expose::SHORT_TIMEOUT;
 use crate::response::ApiError;
 use crate::{remote, response};
 
@@ -160,12 +161,12 @@ impl Observer for Cluster<'_> {
     }
 
     fn exposed(&self) -> Option<ExposeReport> {
-        self.app.exposer.as_ref()?.list().ok()
+        self.app.exposer.as_ref()?.list(SHORT_TIMEOUT).ok()
     }
 
     fn try_expose(&self, request: ExposeRequest) -> Result<ExposeReport, String> {
         let exposer = crate::expose::exposer(self.app).map_err(|error| error.message)?;
-        exposer.change(ExposeRequest { dry_run: true, ..request }).map_err(|error| error.message)
+        exposer.change(ExposeRequest { dry_run: true, ..request }, SHORT_TIMEOUT).map_err(|error| error.message)
     }
 
     fn installation(&self) -> Installation {

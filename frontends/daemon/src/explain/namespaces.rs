@@ -45,7 +45,7 @@ pub(super) fn remember(engine: &Engine, networks: &[NetworkView], this: Option<&
                 lease: endpoint.lease.clone(),
             };
             files.insert(Space::Container(endpoint.id.clone()), file);
-            if network.settings.guards(&endpoint.container) {
+            if endpoint.is_guarded(network) {
                 let file = File { path: engine.guard_path(&endpoint.id), inode: None, lease: None };
                 files.insert(Space::Guard(endpoint.id.clone()), file);
             }

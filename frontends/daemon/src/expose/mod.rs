@@ -1,26 +1,34 @@
-//! Serves `trunkline expose`. Requests change only the stored choices, and `sync` then makes the endpoints match.
+//! Serves `trunkline expose`. Requests change the stored choices, and `sync` then makes the endpoints match.
 
+mod listeners;
 mod report;
+mod request;
 mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use engine::Engine;
-use expose::view::{ExposeReport, ExposeRequest};
-use expose::{Container, Decision};
-use model::{ErrorCode, Runtime};
+use expose::view::ExposeReport;
+use expose::{Choices, Container, Situation};
+use model::{EndpointId, ErrorCode, Runtime};
 use parking_lot::Mutex;
 
+use self::listeners::Listeners;
 use crate::app::{self, App, Payload};
 use crate::docker::inventory::Inventory;
 use crate::response::{ApiError, ApiResult};
 use crate::{Config, Error};
+
+/// How long a command waits for each response of a runtime, which can be busy unpacking an image.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the background thread and diagnoses wait, which can go on without the response.
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that requests share with the background thread.
 #[derive(Debug)]
@@ -30,6 +38,7 @@ pub(crate) struct Exposer {
     /// Held while the choices are read, changed and saved.
     saving: Mutex<()>,
     progress: Mutex<Progress>,
+    listeners: Mutex<Listeners>,
     thread: OnceLock<Thread>,
 }
 
@@ -37,10 +46,14 @@ pub(crate) struct Exposer {
 struct Progress {
     /// The latest list of the background thread, while it follows the runtimes.
     listing: Option<Listing>,
-    /// The IDs of the containers whose endpoint is being changed.
+    /// The services whose endpoint is being changed.
     busy: BTreeSet<String>,
-    /// The failed attempts, by container ID.
+    /// The failed attempts, by service.
     failures: BTreeMap<String, Failure>,
+    /// When the endpoints that may still be probing their names were changed, by service.
+    changed_at: BTreeMap<String, Instant>,
+    /// Since when each endpoint has had no running container.
+    idle_since: BTreeMap<EndpointId, Instant>,
     is_stopping: bool,
 }
 
@@ -87,8 +100,14 @@ pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> Result<(Arc<Exposer
         sockets.extend(socket.clone().map(|socket| (runtime, socket)));
     }
 
-    let exposer =
-        Exposer { engine, sockets, saving: Mutex::default(), progress: Mutex::default(), thread: OnceLock::new() };
+    let exposer = Exposer {
+        engine,
+        sockets,
+        saving: Mutex::default(),
+        progress: Mutex::default(),
+        listeners: Mutex::default(),
+        thread: OnceLock::new(),
+    };
     let exposer = Arc::new(exposer);
     let running = sync::start(Arc::clone(&exposer)).map_err(crate::service::server_error("start a thread"))?;
     Ok((exposer, running))
@@ -96,12 +115,12 @@ pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> Result<(Arc<Exposer
 
 /// Serves `GET /v1/expose`.
 pub(crate) async fn list(State(app): State<App>) -> ApiResult {
-    app.call(|_| Ok(exposer(&app)?.list()?))
+    app.call(|_| Ok(exposer(&app)?.list(COMMAND_TIMEOUT)?))
 }
 
 /// Serves `POST /v1/expose`.
 pub(crate) async fn change(State(app): State<App>, payload: Payload) -> ApiResult {
-    app.call(|_| exposer(&app)?.change(app::payload(payload)?))
+    app.call(|_| exposer(&app)?.change(app::payload(payload)?, COMMAND_TIMEOUT))
 }
 
 pub(crate) fn exposer(app: &App) -> Result<&Exposer, ApiError> {
@@ -110,70 +129,56 @@ pub(crate) fn exposer(app: &App) -> Result<&Exposer, ApiError> {
 }
 
 impl Exposer {
-    /// Describes all containers. Asks the runtimes only if the background thread does not follow them.
-    pub(crate) fn list(&self) -> Result<ExposeReport, engine::Error> {
+    /// Describes all containers. Asks the runtimes only if the background thread does not follow them, and then waits up
+    /// to `timeout` for each response.
+    pub(crate) fn list(&self, timeout: Duration) -> Result<ExposeReport, engine::Error> {
+        let is_complete = |listing: &Listing| {
+            self.inventories(timeout).iter().all(|it| listing.known.contains(&it.runtime) || !it.is_running())
+        };
         let followed = self.progress.lock().listing.clone();
-        let listing = followed.unwrap_or_else(|| self.read_runtimes());
-        let choices = self.engine.exposed().choices()?;
-        Ok(self.report(&choices, &listing, |_| true))
+        let listing = followed.filter(is_complete).unwrap_or_else(|| self.read_runtimes(timeout));
+        let situation = self.situation(self.engine.exposed().choices()?, &listing);
+        Ok(self.report(&situation, &listing, |_| true))
     }
 
     /// Describes all containers if the background thread follows them.
     pub(crate) fn followed(&self) -> Option<ExposeReport> {
         let listing = self.progress.lock().listing.clone()?;
-        Some(self.report(&self.engine.exposed().choices().ok()?, &listing, |_| true))
+        Some(self.report(&self.situation(self.engine.exposed().choices().ok()?, &listing), &listing, |_| true))
     }
 
-    pub(crate) fn change(&self, mut request: ExposeRequest) -> Result<ExposeReport, ApiError> {
+    /// Returns the situation as the background thread knows it, without contacting the runtimes.
+    pub(crate) fn known_situation(&self) -> Option<Situation> {
+        let listing = self.progress.lock().listing.clone()?;
+        Some(self.situation(self.engine.exposed().choices().ok()?, &listing))
+    }
+
+    /// Plans the services of `listing` under `choices`.
+    fn situation(&self, choices: Choices, listing: &Listing) -> Situation {
         let exposed = self.engine.exposed();
-        let listing = self.read_runtimes();
+        let idle: BTreeMap<_, _> =
+            self.progress.lock().idle_since.iter().map(|(id, since)| (id.clone(), since.elapsed())).collect();
+        let mut lan = exposed.lan(&choices.network);
+        lan.listeners = self.listeners.lock().current(&listing.containers, &lan, !idle.is_empty());
 
-        let _saving = self.saving.lock();
-        let before = match exposed.choices() {
-            // This is the way out if the record is damaged.
-            Err(_) if request.all && request.undo => expose::Choices::default(),
-            choices => choices?,
-        };
-        let network = request.network.take().unwrap_or_else(|| before.network.clone());
-        let network = match exposed.network(&network) {
-            Ok(found) => found.name.to_string(),
-            Err(_) if request.undo => before.network.clone(),
-            Err(error) if request.dry_run && error.code() == ErrorCode::NetworkNotFound => network,
-            Err(error) => return Err(error.into()),
-        };
-        let lan = exposed.lan(&network);
-        request.network = Some(network);
-
-        let (after, concerned) =
-            before.apply(&request, &listing.containers, &lan).map_err(|it| rejection(&it, &listing))?;
-        let is_concerned = |service: &expose::Service| concerned.contains(&service.container.id);
-        // The response to an undo describes what the services had.
-        let undone = self.report(&before, &listing, |it| is_concerned(it) && it.decision == Decision::Expose);
-        if !request.dry_run {
-            exposed.save(&after)?;
-            self.progress.lock().failures.retain(|id, _| !concerned.contains(id));
-            self.wake();
+        Situation {
+            services: expose::plan(&listing.containers, &choices, &lan),
+            endpoints: exposed.endpoints(),
+            known: listing.known.clone(),
+            unread: listing.unread.clone(),
+            choices,
+            lan,
+            idle,
         }
-        if request.undo && !request.dry_run {
-            // The background thread does this for the containers that are running.
-            for id in exposed.stopped().keys().filter(|id| request.all || concerned.contains(*id)) {
-                exposed.release(id);
-            }
-        }
-        Ok(if request.undo {
-            ExposeReport { all: after.all, ..undone }
-        } else {
-            self.report(&after, &listing, is_concerned)
-        })
     }
 
-    fn inventories(&self) -> Vec<Inventory> {
-        self.sockets.iter().map(|(runtime, socket)| Inventory::new(*runtime, socket.clone())).collect()
+    fn inventories(&self, timeout: Duration) -> Vec<Inventory> {
+        self.sockets.iter().map(|(runtime, socket)| Inventory::new(*runtime, socket.clone(), timeout)).collect()
     }
 
-    fn read_runtimes(&self) -> Listing {
+    fn read_runtimes(&self, timeout: Duration) -> Listing {
         let mut listing = Listing::default();
-        for mut inventory in self.inventories().into_iter().filter(Inventory::is_running) {
+        for mut inventory in self.inventories(timeout).into_iter().filter(Inventory::is_running) {
             let result = inventory.read_all();
             listing.add(&inventory, result);
         }
@@ -184,19 +189,5 @@ impl Exposer {
         if let Some(thread) = self.thread.get() {
             thread.unpark();
         }
-    }
-}
-
-fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
-    match (error, report::warnings(listing).first()) {
-        (expose::Error::NotFound(_), Some(problem)) => {
-            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, problem).with_code(ErrorCode::RuntimeUnavailable)
-        }
-        (expose::Error::NotFound(_), None) => {
-            let has_podman = listing.known.contains(&Runtime::Podman);
-            let podman = if has_podman { "" } else { "; those of Podman need `systemctl enable --now podman.socket`" };
-            ApiError::new(StatusCode::NOT_FOUND, format!("{error}{podman}")).with_code(ErrorCode::EndpointNotFound)
-        }
-        (expose::Error::Invalid(_), _) => ApiError::invalid(error.to_string()).with_code(ErrorCode::InvalidArgument),
     }
 }

@@ -1,68 +1,87 @@
 //! Describes the exposed services to `trunkline expose` and `trunkline check`.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use expose::view::{ExposeReport, ExposeState, ExposedService};
-use expose::{Choices, Decision, Service, Skip};
+use expose::{Decision, NamedPort, Service, Situation, Skip, Target};
 use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding};
-use model::{Endpoint, FindingCode, Subject};
+use model::{FindingCode, Subject};
 
 use super::{Exposer, Listing};
 
-/// How long a new endpoint may take to get its name. Probing takes a second (RFC 6762 section 8.1).
-const NAME_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long an endpoint may take to get a new name. Probing takes a second (RFC 6762 section 8.1).
+pub(super) const NAME_TIMEOUT: Duration = Duration::from_secs(8);
+
+const POOL_IS_FULL: &str = "the router's DHCP pool seems to be full, so other devices cannot join the LAN either, and \
+    Trunkline has stopped taking addresses; hint: enlarge the pool, or free addresses with `trunkline expose --undo \
+    SERVICE`, and then run `trunkline expose` for this service again";
 
 impl Exposer {
-    /// Describes the services that pass `filter`, as they are under `choices`.
+    /// Describes the services whose keys pass `filter`.
     pub(super) fn report(
         &self,
-        choices: &Choices,
+        situation: &Situation,
         listing: &Listing,
-        filter: impl Fn(&Service) -> bool,
+        filter: impl Fn(&str) -> bool,
     ) -> ExposeReport {
-        let exposed = self.engine.exposed();
-        let planned = expose::plan(&listing.containers, choices, &exposed.lan(&choices.network));
-        let endpoints = exposed.endpoints();
-
+        let choices = &situation.choices;
+        let changes = expose::changes(situation);
         let mut services = Vec::new();
-        for service in planned.iter().filter(|service| filter(service)) {
-            services.push(self.describe(service, choices, endpoints.iter().find(|endpoint| service.owns(endpoint))));
+        for (key, planned) in planned_rows(situation).into_iter().filter(|(key, _)| filter(key)) {
+            let leader = situation.representative(&key).map(|service| &service.container);
+            services.push(
+                match leader.filter(|it| it.name != planned.container || Some(it.runtime) != planned.runtime) {
+                    Some(leader) => as_replica(planned, &leader.name),
+                    None => self.describe(situation, &key, planned, changes.contains_key(&key)),
+                },
+            );
         }
         services.sort_by(|a, b| (&a.name, &a.container).cmp(&(&b.name, &b.container)));
 
         let mut absent = Vec::new();
-        for key in choices.chosen.keys() {
+        for key in choices.chosen.keys().filter(|key| situation.endpoint(key).is_none()) {
             if !listing.containers.iter().any(|it| it.key() == *key || it.project_key().as_ref() == Some(key)) {
                 absent.push(key.clone());
             }
         }
+        let is_unpublished = |it: &&Service| it.pid.is_some() && it.decision == Decision::Skip(Skip::NoPorts);
+        let needs_runtime = choices.ports.is_empty() || choices.all || !choices.chosen.is_empty();
         ExposeReport {
             network: choices.network.clone(),
             all: choices.all,
             services,
+            unpublished: situation.services.iter().filter(is_unpublished).count(),
+            undo: Vec::new(),
             absent,
-            warnings: warnings(listing),
+            warnings: if needs_runtime { warnings(listing) } else { Vec::new() },
         }
     }
 
-    fn describe(&self, service: &Service, choices: &Choices, endpoint: Option<&Endpoint>) -> ExposedService {
-        let mut described = as_planned(service);
-        let current = endpoint.filter(|endpoint| service.is_served_by(endpoint));
-        let view = current.and_then(|endpoint| self.engine.exposed().view(&endpoint.id));
-        if let Some(view) = view.filter(|view| view.network == choices.network) {
-            return as_attached(described, &view);
-        }
+    /// Adds the state of the endpoint of the service `key` to its `planned` description.
+    fn describe(&self, situation: &Situation, key: &str, planned: ExposedService, is_changing: bool) -> ExposedService {
+        let view = situation.endpoint(key).and_then(|endpoint| self.engine.exposed().view(&endpoint.id));
+        let is_new = view.is_none() && !situation.choices.containers.contains_key(key);
+        let described = ExposedService { address: view.as_ref().and_then(|it| it.ips().next()), is_new, ..planned };
+        let is_wanted = described.state == ExposeState::Pending;
 
         let progress = self.progress.lock();
-        if let Some(failure) = progress.failures.get(&service.container.id) {
-            described.state = ExposeState::Failed;
-            described.reason = Some(failure.message.clone());
-        } else if endpoint.is_some() || progress.busy.contains(&service.container.id) {
-            described.state = ExposeState::Pending;
+        if is_wanted && view.is_none() && !situation.choices.may_take_address(key) {
+            return as_failed(described, POOL_IS_FULL.to_owned());
         }
-        described
+        if let Some(failure) = progress.failures.get(key) {
+            return as_failed(described, failure.message.clone());
+        }
+        if is_changing || progress.busy.contains(key) {
+            return ExposedService { state: ExposeState::Pending, ..described };
+        }
+
+        let may_be_probing = progress.changed_at.get(key).is_some_and(|at| at.elapsed() < NAME_TIMEOUT);
+        match view {
+            Some(view) if is_wanted => as_attached(described, &view, may_be_probing),
+            _ => described,
+        }
     }
 
     /// Returns whether the background thread currently follows `runtime`.
@@ -72,11 +91,7 @@ impl Exposer {
 
     /// Returns the IDs of the containers that are exposed whenever they run. Does not contact the runtimes.
     pub(crate) fn chosen_containers(&self) -> BTreeSet<String> {
-        let exposed = self.engine.exposed();
-        let listing = self.progress.lock().listing.clone();
-        let Some((listing, choices)) = listing.zip(exposed.choices().ok()) else { return BTreeSet::new() };
-
-        let planned = expose::plan(&listing.containers, &choices, &exposed.lan(&choices.network));
+        let planned = self.known_situation().map(|situation| situation.services).unwrap_or_default();
         planned.into_iter().filter(|it| it.decision == Decision::Expose).map(|it| it.container.id).collect()
     }
 
@@ -107,7 +122,7 @@ impl Exposer {
         for problem in &listing.problems {
             found.push(finding(Subject::Network, network, problem.clone()));
         }
-        for service in self.report(&choices, &listing, |_| true).services {
+        for service in self.report(&self.situation(choices.clone(), &listing), &listing, |_| true).services {
             if service.state == ExposeState::Failed {
                 let message = format!("it is not exposed: {}", service.reason.unwrap_or_default());
                 found.push(finding(Subject::Endpoint, &service.container, message));
@@ -126,6 +141,66 @@ pub(super) fn warnings(listing: &Listing) -> Vec<String> {
     vec![format!("neither Docker nor Podman has listed its containers; hint: {hint}")]
 }
 
+/// Describes the containers, the named ports, and the endpoints that have neither, each with the key of its service.
+fn planned_rows(situation: &Situation) -> Vec<(String, ExposedService)> {
+    let Situation { services, choices, lan, endpoints, .. } = situation;
+    let mut rows: Vec<_> = services.iter().map(|service| (service.container.key(), as_planned(service))).collect();
+
+    for NamedPort { target, refused_by } in expose::named_ports(services, choices, lan) {
+        let mut row = row(&target, ExposeState::Pending);
+        if let Some(container) = refused_by {
+            let hint = format!("run `trunkline expose --undo {}`", row.container);
+            row = as_failed(row, format!("its port may belong to {container}, which was left out; hint: {hint}"));
+        }
+        rows.push((target.exposed.service, row));
+    }
+
+    for endpoint in endpoints {
+        let Some(target) = Target::of_endpoint(endpoint) else { continue };
+        match rows.iter_mut().find(|(key, _)| *key == target.exposed.service) {
+            // A stopped container does not show the ports that its runtime chooses.
+            Some((_, known)) if known.state == ExposeState::Ignored && situation.is_idle(endpoint) => {
+                *known = ExposedService { container: known.container.clone(), ..row(&target, ExposeState::Stopped) };
+            }
+            Some(_) => {}
+            None => {
+                let state = if situation.is_idle(endpoint) { ExposeState::Removed } else { ExposeState::Pending };
+                rows.push((target.exposed.service.clone(), row(&target, state)));
+            }
+        }
+    }
+    rows
+}
+
+fn row(target: &Target, state: ExposeState) -> ExposedService {
+    let name = target.aliases.first().map(|name| format!("{name}{SUFFIX}"));
+    ExposedService {
+        container: target.name().to_owned(),
+        runtime: target.exposed.runtime,
+        state,
+        url: target.options.web_scheme.zip(name.as_ref()).map(|(scheme, name)| format!("{scheme}://{name}")),
+        name,
+        port: target.options.web_port,
+        forwards: target.exposed.forwards.clone(),
+        is_new: false,
+        address: None,
+        behind: None,
+        reason: None,
+    }
+}
+
+fn as_failed(service: ExposedService, reason: String) -> ExposedService {
+    ExposedService { state: ExposeState::Failed, reason: Some(reason), ..service }
+}
+
+/// Describes another container of the service whose URL leads to `leader`.
+fn as_replica(planned: ExposedService, leader: &str) -> ExposedService {
+    let is_running = matches!(planned.state, ExposeState::Pending | ExposeState::Available);
+    let state = if is_running { ExposeState::Skipped } else { ExposeState::Ignored };
+    let reason = Some(format!("the URL of its service leads to {leader}"));
+    ExposedService { state, reason, name: None, url: None, ..planned }
+}
+
 /// Describes a service as if it had no endpoint.
 fn as_planned(service: &Service) -> ExposedService {
     let container = service.container.name.clone();
@@ -141,34 +216,22 @@ fn as_planned(service: &Service) -> ExposedService {
         Decision::Skip(skip @ (Skip::NoPorts | Skip::OnlySidecars | Skip::OneOff)) => {
             (ExposeState::Ignored, Some(skip.to_string()))
         }
-        Decision::Skip(skip) => (ExposeState::Skipped, Some(skip.to_string())),
+        Decision::Skip(skip) => {
+            (ExposeState::Skipped, Some(model::join_hint(&skip.to_string(), skip.hint(&container).as_deref())))
+        }
     };
-
-    let name = service.names.first().map(|name| format!("{name}{SUFFIX}"));
-    ExposedService {
-        container,
-        runtime: service.container.runtime,
-        state,
-        url: service.web.zip(name.as_ref()).map(|(web, name)| format!("{}://{name}", web.scheme)),
-        name,
-        port: service.web.map(|web| web.port),
-        published: service.published.clone(),
-        address: None,
-        behind: service.behind.clone(),
-        reason,
-    }
+    ExposedService { container, behind: service.behind.clone(), reason, ..row(&Target::of_service(service), state) }
 }
 
 /// Adds what the service's endpoint really got.
-fn as_attached(planned: ExposedService, endpoint: &EndpointView) -> ExposedService {
-    let attached = ExposedService { address: endpoint.ips().next(), state: ExposeState::Exposed, ..planned };
+fn as_attached(planned: ExposedService, endpoint: &EndpointView, may_be_probing: bool) -> ExposedService {
+    let attached = ExposedService { state: ExposeState::Exposed, ..planned };
     let name = endpoint.mdns_names.first().cloned();
     if name == attached.name {
         return attached;
     }
 
-    let created = UNIX_EPOCH + Duration::from_millis(endpoint.created.0);
-    if SystemTime::now().duration_since(created).is_ok_and(|age| age < NAME_TIMEOUT) {
+    if may_be_probing {
         return ExposedService { state: ExposeState::Pending, ..attached };
     }
     let wanted = attached.name.as_deref().unwrap_or_default();

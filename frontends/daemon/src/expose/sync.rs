@@ -3,22 +3,22 @@
 //! It acts only after a container has started, so it can neither delay nor fail a start. Each change runs in its own
 //! thread, because a DHCP server can take seconds to grant a lease.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle, Scope};
 use std::time::{Duration, Instant};
 
-use expose::{Choices, Decision, Service};
-use model::Endpoint;
+use expose::{Change, Situation};
+use model::ErrorCode;
 
-use super::{Exposer, Failure, Listing};
-use crate::docker::inventory::{self, Inventory};
+use super::report::NAME_TIMEOUT;
+use super::{Exposer, Failure, Listing, SHORT_TIMEOUT};
+use crate::docker::inventory::Inventory;
 
-/// The interval at which stopped runtimes and lost endpoints are looked for. No event announces those.
+/// The interval at which stopped runtimes, lost endpoints and new sockets are looked for. No event announces those.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// The most endpoints that are changed at once.
+/// The most leases that are requested at once.
 const MAX_JOBS: usize = 16;
 
 /// The background thread, which stops when this value is dropped.
@@ -46,18 +46,8 @@ pub(super) fn start(exposer: Arc<Exposer>) -> io::Result<Running> {
     Ok(Running { exposer, thread: Some(thread) })
 }
 
-/// The change that one container needs.
-#[derive(Default)]
-struct Job {
-    outdated: Vec<Endpoint>,
-    /// The network, the service and a process in its namespace.
-    missing: Option<(String, Service, u32)>,
-    /// Whether the user no longer wants the container exposed, so that its lease can go.
-    is_undone: bool,
-}
-
 fn run(exposer: &Exposer) {
-    let mut inventories = exposer.inventories();
+    let mut inventories = exposer.inventories(SHORT_TIMEOUT);
     thread::scope(|scope| {
         while !exposer.progress.lock().is_stopping {
             match exposer.engine.exposed().choices() {
@@ -98,115 +88,91 @@ impl Exposer {
     }
 
     fn start_jobs<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, listing: &Listing) {
-        let Some((choices, services)) = self.plan(listing) else { return };
+        // A job that ends from here on may have changed its endpoint after it was read. It wakes this thread again.
+        let busy = self.progress.lock().busy.clone();
+        let Some(situation) = self.plan(listing) else { return };
+        let changes = expose::changes(&situation);
 
-        // Under this lock, no job can finish between reading the endpoints and looking at `busy`.
         let mut progress = self.progress.lock();
-        let jobs = self.jobs(&choices, &services, listing);
-        progress.failures.retain(|id, _| jobs.contains_key(id));
-        for (id, job) in jobs {
-            let is_waiting = progress.failures.get(&id).is_some_and(|failure| failure.retry_at > Instant::now());
-            if is_waiting || progress.busy.contains(&id) || progress.busy.len() >= MAX_JOBS {
+        let mut idle_since = std::mem::take(&mut progress.idle_since);
+        for endpoint in situation.endpoints.iter().filter(|endpoint| situation.is_idle(endpoint)) {
+            let since = idle_since.remove(&endpoint.id).unwrap_or_else(Instant::now);
+            progress.idle_since.insert(endpoint.id.clone(), since);
+        }
+
+        progress.failures.retain(|key, _| changes.contains_key(key));
+        for (key, change) in changes {
+            let is_waiting = progress.failures.get(&key).is_some_and(|failure| failure.retry_at > Instant::now());
+            let is_crowded = matches!(change, Change::Attach(_)) && progress.busy.len() >= MAX_JOBS;
+            if is_waiting || is_crowded || busy.contains(&key) {
                 continue;
             }
 
-            let container = id.clone();
-            let work = move || self.finish(&container, self.run_job(&container, &job));
+            let service = key.clone();
+            let network = situation.choices.network.clone();
+            let work = move || self.finish(&service, self.run_job(&network, &change));
             match thread::Builder::new().name("expose-job".into()).spawn_scoped(scope, work) {
                 Ok(_) => {
-                    progress.busy.insert(id);
+                    progress.busy.insert(key);
                 }
                 Err(error) => tracing::warn!(%error, "failed to start a thread; will retry"),
             }
         }
     }
 
-    /// Plans the services, and saves the names that they get.
-    fn plan(&self, listing: &Listing) -> Option<(Choices, Vec<Service>)> {
+    /// Plans the services, and saves their names and containers.
+    fn plan(&self, listing: &Listing) -> Option<Situation> {
         let exposed = self.engine.exposed();
         let _saving = self.saving.lock();
-        let stored = exposed.choices().ok()?;
-        let services = expose::plan(&listing.containers, &stored, &exposed.lan(&stored.network));
+        let situation = self.situation(exposed.choices().ok()?, listing);
 
-        let mut choices = stored.clone();
-        choices.remember_names(&services);
-        if choices != stored
+        let mut choices = situation.choices.clone();
+        choices.remember_names(&situation.services);
+        choices.remember_sidecars(&situation.services);
+        choices.remember_containers(&situation.endpoints);
+        choices.containers.retain(|key, _| !situation.is_undone(key));
+        if choices != situation.choices
             && let Err(error) = exposed.save(&choices)
         {
             tracing::debug!(%error, "failed to save the names of exposed services; will retry");
         }
-        Some((choices, services))
+        Some(situation)
     }
 
-    /// Returns the difference between the desired endpoints and the existing ones, by container ID.
-    fn jobs(&self, choices: &Choices, services: &[Service], listing: &Listing) -> BTreeMap<String, Job> {
+    fn run_job(&self, network: &str, change: &Change) -> Result<(), engine::Error> {
         let exposed = self.engine.exposed();
-        let network = exposed.network(&choices.network).ok();
-        let mut current = Vec::new();
-        let mut jobs: BTreeMap<String, Job> = BTreeMap::new();
-        for endpoint in exposed.endpoints() {
-            let id = endpoint.container.id.as_ref().map(ToString::to_string).unwrap_or_default();
-            let service = services.iter().find(|service| service.owns(&endpoint));
-            let is_on_network = network.as_ref().is_none_or(|network| network.id == endpoint.network);
-            // A runtime that does not respond may still be running the container.
-            let is_known =
-                endpoint.exposed.is_some_and(|it| listing.known.contains(&it)) && !listing.unread.contains(&id);
-            let is_wanted = is_on_network && service.is_some_and(|service| service.is_served_by(&endpoint));
-            if is_wanted || (!is_known && !choices.is_empty()) {
-                current.push(id);
-                continue;
+        match change {
+            Change::Attach(target) => {
+                let Err(error) = exposed.attach(network, target) else { return Ok(()) };
+                if error.code() == ErrorCode::DhcpNoLease && exposed.pool_seems_full(network) {
+                    let _saving = self.saving.lock();
+                    exposed.save(&expose::Choices { is_pool_full: true, ..exposed.choices()? })?;
+                }
+                Err(error)
             }
-
-            let job = jobs.entry(id).or_default();
-            job.is_undone =
-                choices.is_empty() || service.is_some_and(|it| it.pid.is_some() && it.decision != Decision::Expose);
-            job.outdated.push(endpoint);
-        }
-
-        for service in services.iter().filter(|service| service.decision == Decision::Expose) {
-            let id = &service.container.id;
-            if let Some(pid) = service.pid
-                && !current.contains(id)
-                && !listing.unread.contains(id)
-                && inventory::is_alive(pid)
-            {
-                jobs.entry(id.clone()).or_default().missing = Some((choices.network.clone(), service.clone(), pid));
+            Change::Update(endpoint, target) => exposed.update(endpoint, target),
+            Change::Detach(endpoint) => exposed.detach(endpoint),
+            Change::Release(endpoint, target) => {
+                exposed.detach(endpoint)?;
+                exposed.release(target.name());
+                Ok(())
             }
         }
-        jobs
     }
 
-    fn run_job(&self, container: &str, job: &Job) -> Result<(), engine::Error> {
-        let exposed = self.engine.exposed();
-        for endpoint in &job.outdated {
-            exposed.detach(&endpoint.id)?;
-        }
-        if job.is_undone {
-            exposed.release(container);
-        }
-
-        let Some((network, service, pid)) = &job.missing else { return Ok(()) };
-        // The container that this one replaces has its address, and its own job may not have finished.
-        for endpoint in exposed.predecessors(service) {
-            exposed.detach(&endpoint)?;
-        }
-        match exposed.attach(network, service, *pid) {
-            Err(_) if !inventory::is_alive(*pid) => Ok(()),
-            result => result,
-        }
-    }
-
-    fn finish(&self, container: &str, result: Result<(), engine::Error>) {
+    fn finish(&self, service: &str, result: Result<(), engine::Error>) {
         let mut progress = self.progress.lock();
-        progress.busy.remove(container);
-        let earlier = progress.failures.remove(container);
+        progress.busy.remove(service);
+        progress.changed_at.retain(|_, at| at.elapsed() < NAME_TIMEOUT);
+        progress.changed_at.insert(service.to_owned(), Instant::now());
+        let earlier = progress.failures.remove(service);
         if let Err(error) = result {
             if earlier.is_none() {
-                tracing::warn!(container, %error, "failed to update an exposed container; will retry");
+                tracing::warn!(service, %error, "failed to update an exposed service; will retry");
             }
             let attempts = earlier.map_or(1, |failure| failure.attempts.saturating_add(1));
             let retry_at = Instant::now() + (POLL_INTERVAL * attempts).min(MAX_RETRY_DELAY);
-            progress.failures.insert(container.to_owned(), Failure { message: error.to_string(), attempts, retry_at });
+            progress.failures.insert(service.to_owned(), Failure { message: error.to_string(), attempts, retry_at });
         }
         self.wake();
     }

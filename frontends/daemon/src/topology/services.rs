@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use expose::view::ExposeState;
+use expose::view::{ExposeReport, ExposeState};
 use kernel::Namespace;
 use model::view::{KeptFor, NetworkView};
 use model::{DriverKind, EndpointId};
@@ -31,11 +31,21 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     let listeners = app.topology.listeners.get(version, || (read_listeners(&lans), LISTENERS_LIFETIME));
 
     let mut services = Vec::new();
-    let mut detached = detached(app, &lans);
+    let exposed = app.exposer.as_ref().and_then(|exposer| exposer.followed());
+    let mut detached = detached(app, &lans, exposed.as_ref());
     for network in lans {
         for endpoint in &network.endpoints {
             let own = listeners.get(&endpoint.id).map(Vec::as_slice).unwrap_or_default();
-            services.push(Service::attached(network, endpoint, own));
+            let service = Service::attached(network, endpoint, own);
+            // An exposed address outlasts its container, so the runtime's list decides.
+            let mut rows = exposed.iter().flat_map(|report| &report.services);
+            match rows.find(|row| endpoint.exposed.is_some() && row.address == service.address).map(|row| row.state) {
+                Some(ExposeState::Stopped) => {
+                    services.push(Service { state: ServiceState::Stopped, open: Vec::new(), ..service })
+                }
+                Some(ExposeState::Removed) => {}
+                _ => services.push(service),
+            }
             detached.remove(&endpoint.name);
         }
     }
@@ -58,7 +68,7 @@ fn read_listeners(lans: &[&NetworkView]) -> Listeners {
 }
 
 /// Returns the containers for which an address is kept, and those that are waiting to be exposed, by name.
-fn detached(app: &App, lans: &[&NetworkView]) -> BTreeMap<String, Service> {
+fn detached(app: &App, lans: &[&NetworkView], exposed: Option<&ExposeReport>) -> BTreeMap<String, Service> {
     let mut services = BTreeMap::new();
     let all_kept = || lans.iter().flat_map(|network| &network.kept_addresses);
     for kept in all_kept() {
@@ -68,14 +78,13 @@ fn detached(app: &App, lans: &[&NetworkView]) -> BTreeMap<String, Service> {
         }
     }
 
-    let followed = app.exposer.as_ref().and_then(|exposer| exposer.followed());
-    let Some(report) = followed.filter(|report| report.warnings.is_empty()) else { return services };
+    let Some(report) = exposed.filter(|report| report.warnings.is_empty()) else { return services };
 
     // The address of an exposed container is kept after its removal too, so the runtime's list decides.
-    for name in app.engine.exposed().stopped().values() {
+    for name in app.engine.exposed().choices().unwrap_or_default().containers.values() {
         services.remove(name);
     }
-    for chosen in report.services {
+    for chosen in report.services.iter().filter(|row| row.address.is_none()).cloned() {
         let state = match chosen.state {
             ExposeState::Stopped => ServiceState::Stopped,
             ExposeState::Pending => ServiceState::NotReady,

@@ -1,6 +1,6 @@
 //! Traffic control in the fake kernel.
 
-use plan::shaping::{Change, DEVICE_KIND, Device, Observed, Queues, Redirect, Shaper};
+use plan::shaping::{Change, DEVICE_KIND, Device, Hook, MIN_PRIORITY, Observed, Queues, Redirect, Shaper};
 use plan::{LinkInfo, ObservedKind};
 
 use super::network::{self, FakeLink};
@@ -47,9 +47,14 @@ impl State {
             Change::DeleteRoot(link) => self.queues(key, link)?.root = None,
             Change::AddRedirect { link, hook, priority, ref device } => {
                 let target = self.device(key, device)?;
-                let filters = &mut self.queues(key, link)?.redirects;
-                let handle = filters.iter().map(|filter| filter.handle + 1).max().unwrap_or_default();
-                filters.push(Redirect { hook, priority, handle, target });
+                self.add_redirect(key, link, Redirect { hook, priority, handle: 0, target })?;
+            }
+            Change::AddIngressRedirect { link, target } => {
+                self.add_redirect(
+                    key,
+                    link,
+                    Redirect { hook: Hook::Receive, priority: MIN_PRIORITY, handle: 0, target },
+                )?;
             }
             Change::DeleteRedirect(link, filter) => {
                 self.queues(key, link)?.redirects.retain(|other| other.handle != filter.handle);
@@ -66,6 +71,13 @@ impl State {
                 queues.port_filters = [None; 2];
             }
         }
+        Ok(())
+    }
+
+    fn add_redirect(&mut self, key: u64, link: u32, filter: Redirect) -> Result<(), Error> {
+        let filters = &mut self.queues(key, link)?.redirects;
+        let handle = filters.iter().map(|other| other.handle + 1).max().unwrap_or_default();
+        filters.push(Redirect { handle, ..filter });
         Ok(())
     }
 

@@ -220,6 +220,7 @@ fn veth_pair_is_deleted_with_either_end_or_its_namespace() {
         netns: Some((ov.path.clone(), ov.id.clone())),
         name: LinkNameSpec::Numbered("veth".into()),
         tag: LinkTag(9),
+        mac: None,
     };
     let pair = || link(8, LinkKind::Veth(Some(peer.clone())), None);
     let ends = || [&there, &here].map(|netns| kernel.observe(netns, None).map_or(0, |observed| observed.len() - 1));

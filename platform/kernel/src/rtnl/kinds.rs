@@ -70,6 +70,9 @@ pub(super) fn veth(
     if let Some(mtu) = mtu {
         message.attributes.push(LinkAttribute::Mtu(mtu));
     }
+    if let Some(mac) = peer.mac {
+        message.attributes.push(LinkAttribute::Address(mac.0.to_vec()));
+    }
     (InfoKind::Veth, Some(InfoData::Veth(InfoVeth::Peer(message))))
 }
 

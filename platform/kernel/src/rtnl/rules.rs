@@ -1,10 +1,14 @@
 //! Builds and parses rtnetlink messages for routing rules. Their protocol marks them as Trunkline's.
+//!
+//! The exception are the rules for exposed services, which their packet mark identifies. They claim to be the kernel's,
+//! because systemd-networkd deletes all others when it starts (networkd.conf(5), `ManageForeignRoutingPolicyRules`).
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_core::Parseable;
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
+use netlink_packet_route::route::RouteProtocol;
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use plan::replies::{KERNEL_PRIORITY, NO_TABLE, Rule};
+use plan::replies::{KERNEL_PRIORITY, Origin, Rule};
 
 use super::exported::PROTOCOL;
 use super::socket::Socket;
@@ -32,17 +36,17 @@ pub(super) fn delete(rule: &Rule) -> RouteNetlinkMessage {
 fn message(rule: &Rule) -> RuleMessage {
     let mut message = RuleMessage::default();
     message.header.family = if rule.from.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    message.header.action = if rule.table == NO_TABLE { RuleAction::Unreachable } else { RuleAction::ToTable };
+    message.header.action = RuleAction::ToTable;
     message.header.src_len = rule.from.prefix_len();
     message.attributes = vec![
         RuleAttribute::Priority(rule.priority),
-        RuleAttribute::Protocol(PROTOCOL),
+        RuleAttribute::Protocol(if rule.mark == Some(plan::exposed::MARK) { RouteProtocol::Kernel } else { PROTOCOL }),
         RuleAttribute::Source(rule.from.addr()),
         RuleAttribute::Table(rule.table),
     ];
 
-    if rule.skips_forwarded() {
-        message.attributes.push(RuleAttribute::Iifname("lo".to_owned()));
+    if let Some(name) = rule.origin.interface() {
+        message.attributes.push(RuleAttribute::Iifname(name.to_owned()));
     }
     if let Some(to) = rule.to {
         message.header.dst_len = to.prefix_len();
@@ -56,12 +60,6 @@ fn message(rule: &Rule) -> RuleMessage {
     }
     if let Some(mark) = rule.mark {
         message.attributes.extend([RuleAttribute::FwMark(mark), RuleAttribute::FwMask(u32::MAX)]);
-    }
-    if let Some(protocol) = rule.protocol {
-        message.attributes.push(RuleAttribute::IpProtocol(protocol.into()));
-    }
-    if let Some([start, end]) = rule.source_ports {
-        message.attributes.push(RuleAttribute::SourcePortRange(RulePortRange { start, end }));
     }
     message
 }
@@ -84,18 +82,13 @@ fn read_foreign(message: &RuleMessage) -> Option<Rule> {
     Some(Rule { is_foreign: true, ..Rule::new(priority, from, 0) })
 }
 
-/// Returns whether a notification says that another program has added or removed a rule.
-pub(super) fn is_foreign_change(kind: u16, payload: &[u8]) -> bool {
-    matches!(kind, libc::RTM_NEWRULE | libc::RTM_DELRULE)
-        && read(libc::RTM_NEWRULE, payload).is_some_and(|rule| rule.is_foreign)
-}
-
 fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
     if kind != libc::RTM_NEWRULE {
         return None;
     }
     let message = RuleMessage::parse(payload).ok()?;
-    if !message.attributes.contains(&RuleAttribute::Protocol(PROTOCOL)) {
+    let signs = [RuleAttribute::Protocol(PROTOCOL), RuleAttribute::FwMark(plan::exposed::MARK)];
+    if !signs.iter().any(|sign| message.attributes.contains(sign)) {
         return read_foreign(&message);
     }
 
@@ -106,8 +99,7 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
     let mut ignores_default = false;
     let mut ignored_group = None;
     let mut mark = None;
-    let mut protocol = None;
-    let mut source_ports = None;
+    let mut origin = Origin::Any;
     for attribute in &message.attributes {
         match *attribute {
             RuleAttribute::Priority(value) => priority = value,
@@ -119,18 +111,10 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
             RuleAttribute::FwMark(value) => mark = Some(value),
             // The kernel omits a mark of 0.
             RuleAttribute::FwMask(_) => mark = mark.or(Some(0)),
-            RuleAttribute::IpProtocol(number) => protocol = Some(number.into()),
-            RuleAttribute::SourcePortRange(ports) => source_ports = Some([ports.start, ports.end]),
+            RuleAttribute::Iifname(ref name) if name == plan::exposed::HOST_LINK => origin = Origin::Exposed,
+            RuleAttribute::Iifname(_) => origin = Origin::Local,
             _ => {}
         }
     }
-    Some(Rule {
-        to,
-        ignores_default,
-        ignored_group,
-        mark,
-        protocol,
-        source_ports,
-        ..Rule::new(priority, from?, table?)
-    })
+    Some(Rule { to, ignores_default, ignored_group, mark, origin, ..Rule::new(priority, from?, table?) })
 }

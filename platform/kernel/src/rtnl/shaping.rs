@@ -80,6 +80,9 @@ pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, changes: &[Change]) -> Result<()
                 let target = observe::index(socket, device).map_err(|error| error.with_op(format!("find {device}")))?;
                 add_filter(socket, *link, tc::add_redirect(*link, *hook, *priority, target))?;
             }
+            Change::AddIngressRedirect { link, target } => {
+                add_filter(socket, *link, tc::add_ingress_redirect(*link, *target))?;
+            }
             Change::DeleteRedirect(link, filter) => remove(socket, tc::delete_redirect(*link, filter), "filter del")?,
             Change::PutPortFilter { link, hook, filter } => port_filter::attach(socket, *link, *hook, *filter)?,
             Change::DeletePortFilter(link, hook) => {

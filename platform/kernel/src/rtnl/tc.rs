@@ -35,6 +35,7 @@ const TC_LINKLAYER_ETHERNET: u8 = 1;
 const TC_U32_TERMINAL: u8 = 1;
 pub(super) const TC_ACT_STOLEN: u32 = 4;
 const TCA_EGRESS_REDIR: u32 = 1;
+const TCA_INGRESS_REDIR: u32 = 3;
 
 /// The port filter runs first, because any earlier filter could end the classification. Its handle tells it apart from
 /// other programs with that priority.
@@ -142,9 +143,19 @@ pub(super) fn get_filters(link: u32, hook: Hook) -> Request {
     request(libc::RTM_GETTFILTER, [link, 0, parent(hook), 0], &[])
 }
 
-/// Builds a u32 filter without keys, which matches every packet. Fewer kernels have the `matchall` classifier.
+/// Builds a filter that sends every packet through `device`.
 pub(super) fn add_redirect(link: u32, hook: Hook, priority: u16, device: u32) -> Request {
-    let mirred = attribute(TCA_MIRRED_PARMS, &words(&[0, 0, TC_ACT_STOLEN, 0, 0, TCA_EGRESS_REDIR, device]));
+    add_mirred(link, hook, priority, TCA_EGRESS_REDIR, device)
+}
+
+/// Builds a filter that makes every received packet arrive on `target`.
+pub(super) fn add_ingress_redirect(link: u32, target: u32) -> Request {
+    add_mirred(link, Hook::Receive, MIN_PRIORITY, TCA_INGRESS_REDIR, target)
+}
+
+/// Builds a u32 filter without keys, which matches every packet. Fewer kernels have the `matchall` classifier.
+fn add_mirred(link: u32, hook: Hook, priority: u16, action: u32, device: u32) -> Request {
+    let mirred = attribute(TCA_MIRRED_PARMS, &words(&[0, 0, TC_ACT_STOLEN, 0, 0, action, device]));
     let options = [
         attribute(TCA_U32_SEL, &words(&[u32::from_ne_bytes([TC_U32_TERMINAL, 0, 0, 0]), 0, 0, 0])),
         attribute(TCA_U32_ACT, &attribute(FIRST_ACTION, &object("mirred", &mirred))),
@@ -213,7 +224,7 @@ pub(super) fn read_filter(hook: Hook, kind: u16, payload: &[u8]) -> Option<Filte
     Some(read_redirect(hook, payload, filter).map_or(Filter::Other, Filter::Redirect))
 }
 
-/// Parses a u32 filter with the options `filter`. Returns `None` unless [`add_redirect`] created it.
+/// Parses a u32 filter with the options `filter`. Returns `None` unless [`add_mirred`] created it.
 fn read_redirect(hook: Hook, payload: &[u8], filter: &[u8]) -> Option<Redirect> {
     let priority = (word(payload, 4)? >> 16) as u16;
     if priority < MIN_PRIORITY {

@@ -177,7 +177,12 @@ fn vxlan_link_messages_round_trip() {
 
 #[test]
 fn veth_request_includes_peer_attributes() {
-    let peer = plan::VethPeer { netns: None, name: plan::LinkNameSpec::Numbered("veth".into()), tag: plan::LinkTag(5) };
+    let peer = plan::VethPeer {
+        netns: None,
+        name: plan::LinkNameSpec::Numbered("veth".into()),
+        tag: plan::LinkTag(5),
+        mac: None,
+    };
     let bytes = body(links::create(&new(plan::LinkKind::Veth(Some(peer))), "eth%d", None, None));
     let has = |part: &[u8]| bytes.windows(part.len()).filter(|there| *there == part).count();
     // IFLA_IFNAME is 3, IFLA_GROUP is 27 and IFLA_MTU is 4. Both ends have an MTU.

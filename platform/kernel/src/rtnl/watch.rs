@@ -1,7 +1,7 @@
 //! Watches the host, sandboxes and overlays for changes on one thread.
 //!
-//! Sockets in the host namespace receive the host's link, address and nftables notifications. Another uses
-//! NETLINK_LISTEN_ALL_NSID to receive link and IP address changes from every namespace that has an nsid, and the
+//! Sockets in the host namespace receive the host's link, address, rule and nftables notifications. Another
+//! uses NETLINK_LISTEN_ALL_NSID to receive link and IP address changes from every namespace that has an nsid, and the
 //! removal of nsids. Unlike a descriptor, an nsid does not keep a sandbox alive. Each overlay has its own sockets
 //! ([`super::watch_overlay`]).
 
@@ -22,31 +22,25 @@ use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::links::{self, RTM_DELLINK, RTM_NEWLINK};
+use super::notifications;
 use super::notifications::{RECEIVE_BUFFER_BYTES, Received};
 use super::socket::{Messages, NetlinkError, Socket};
 use super::watch_overlay::OverlayWatcher;
 use super::watch_overlays::OverlayWatchers;
 use super::watch_rules::RulesWatcher;
 use super::watched::Watched;
-use super::{notifications, rules};
 use crate::namespace::Namespace;
 use crate::stream::Publisher;
 use crate::{Error, Events, KernelEvent};
 
-const HOST_GROUPS: [u32; 1] = [libc::RTNLGRP_LINK];
+const HOST_GROUPS: [u32; 2] = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_RULE];
 
 /// These groups use a separate socket that is not debounced, so that a new host address is not allocated to an endpoint
 /// in the meantime.
 const ADDRESS_GROUPS: [u32; 2] = [libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
 
-const SANDBOX_GROUPS: [u32; 6] = [
-    libc::RTNLGRP_LINK,
-    libc::RTNLGRP_IPV4_IFADDR,
-    libc::RTNLGRP_IPV6_IFADDR,
-    libc::RTNLGRP_IPV4_RULE,
-    libc::RTNLGRP_IPV6_RULE,
-    libc::RTNLGRP_NSID,
-];
+const SANDBOX_GROUPS: [u32; 4] =
+    [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR, libc::RTNLGRP_NSID];
 
 /// The most notifications from sandboxes that are read in one turn, because a container can cause any number.
 const MAX_SANDBOX_READS: usize = 1024;
@@ -100,7 +94,7 @@ impl Watcher {
 
         // Failure is not fatal, because a kernel without nftables has no rules to watch.
         let rules = rules.inspect_err(|error| tracing::info!(%error, "failed to subscribe to nftables changes")).ok();
-        let kinds = [RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_NEWRULE, RTM_DELRULE, RTM_DELNSID];
+        let kinds = [RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_DELNSID];
         notifications::filter_types(&sandboxes, &kinds)
             .map_err(|error| Error::io("filter netlink notifications", &error))?;
         sandboxes
@@ -447,6 +441,9 @@ impl Listener {
 
             for message in Messages(&self.buffer[..length]) {
                 let kind = message.message_type();
+                if matches!(kind, RTM_NEWRULE | RTM_DELRULE) && !events.contains(&KernelEvent::RoutingRulesChanged) {
+                    events.push(KernelEvent::RoutingRulesChanged);
+                }
                 if !matches!(kind, RTM_NEWLINK | RTM_DELLINK) {
                     continue;
                 }
@@ -547,9 +544,7 @@ impl Listener {
 }
 
 fn is_sandbox_change(kind: u16, payload: &[u8]) -> bool {
-    is_address_change(kind, payload)
-        || rules::is_foreign_change(kind, payload)
-        || (kind == RTM_NEWLINK && links::read(payload).is_some_and(|link| link.up))
+    is_address_change(kind, payload) || (kind == RTM_NEWLINK && links::read(payload).is_some_and(|link| link.up))
 }
 
 /// Returns whether a message adds or removes an address. Ignores link-local addresses, which every link has.

@@ -58,6 +58,17 @@ pub fn tcp_listeners(namespace: &Namespace) -> io::Result<Vec<SocketAddr>> {
     namespace.run(|| Ok(procfs::listeners(Protocol::Tcp)))
 }
 
+/// Returns the time since the process `pid` started, unless it has exited. See `starttime` in proc_pid_stat(5).
+pub fn process_age(pid: u32) -> Option<Duration> {
+    /// The unit of that field on all supported architectures (`USER_HZ`).
+    const TICK_MILLISECONDS: u64 = 10;
+
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let ticks: u64 = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
+    let uptime = Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::Boottime)).ok()?;
+    Some(uptime.saturating_sub(Duration::from_millis(ticks * TICK_MILLISECONDS)))
+}
+
 /// Returns whether a process runs in the network namespace with this inode.
 pub fn has_process(inode: u64) -> bool {
     procfs::processes().any(|pid| procfs::is_in(pid, inode))

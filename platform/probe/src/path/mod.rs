@@ -14,6 +14,7 @@ mod procfs;
 mod resolver;
 mod sending;
 mod simulate;
+pub mod sockets;
 mod solicit;
 mod tables;
 mod tap;

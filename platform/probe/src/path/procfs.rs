@@ -29,6 +29,9 @@ const DROP_COUNTERS: [&str; 14] = [
 /// The most sockets to report.
 const MAX_LISTENERS: usize = 2048;
 
+/// The position of the inode in a line of `tcp` or `udp`.
+const INODE_COLUMN: usize = 9;
+
 fn net(file: &str) -> String {
     format!("/proc/thread-self/net/{file}")
 }
@@ -90,6 +93,14 @@ fn parse_tables(text: &str) -> BTreeMap<String, u64> {
 
 /// Lists the addresses of the listening TCP sockets, or of the unconnected UDP sockets.
 pub(crate) fn listeners(protocol: Protocol) -> Vec<SocketAddr> {
+    let mut all: Vec<SocketAddr> = sockets(protocol).into_iter().map(|(address, _)| address).collect();
+    all.sort();
+    all.dedup();
+    all
+}
+
+/// Works like [`listeners`], but returns each socket with its inode.
+pub(crate) fn sockets(protocol: Protocol) -> Vec<(SocketAddr, u64)> {
     let files = match protocol {
         Protocol::Tcp => ["tcp", "tcp6"],
         Protocol::Udp => ["udp", "udp6"],
@@ -99,7 +110,11 @@ pub(crate) fn listeners(protocol: Protocol) -> Vec<SocketAddr> {
     let mut all = Vec::new();
     for name in files {
         let Ok(file) = File::open(net(name)) else { continue };
-        let sockets = BufReader::new(file).lines().skip(1).map_while(Result::ok).map(|line| parse_listener(&line));
+        let sockets = BufReader::new(file)
+            .lines()
+            .skip(1)
+            .map_while(Result::ok)
+            .map(|line| Some((parse_listener(&line)?, line.split_whitespace().nth(INODE_COLUMN)?.parse().ok()?)));
         if protocol == Protocol::Tcp {
             // Listening TCP sockets come first, so a server's many connections need not be read.
             all.extend(sockets.map_while(|listener| listener).take(MAX_LISTENERS));
@@ -107,9 +122,6 @@ pub(crate) fn listeners(protocol: Protocol) -> Vec<SocketAddr> {
             all.extend(sockets.flatten().take(MAX_LISTENERS));
         }
     }
-
-    all.sort();
-    all.dedup();
     all
 }
 

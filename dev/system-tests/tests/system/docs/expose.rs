@@ -1,6 +1,6 @@
 //! Runs the pages about `trunkline expose`, and tests it with a terminal, Podman and the package's removal.
 
-use testkit::{Host, until, until_eq};
+use testkit::{Host, until_eq};
 
 use super::clusters::CADDY_IMAGE;
 use super::lan::{Lan, Node};
@@ -60,13 +60,12 @@ fn guide_works_and_nothing_depends_on_the_package() {
 
     // Docker sees no container on `lan`, and then never calls the plugin again.
     host.ok("docker network prune -f && systemctl stop docker");
-    until!(!host.ok("trunkline endpoint ls").contains("paperless"));
     host.ok("trunkline expose && trunkline check && test $(systemctl show -P ActiveState docker) = inactive");
     host.ok("systemctl start docker");
     opens(&laptop, "http://paperless.local", "Paperless");
 
     host.ok("dpkg -P trunkline");
-    assert!(!host.ok("docker exec paperless-webserver-1 ip link").contains("lan0"));
+    assert!(!host.ok("ip link; ip rule; nft list tables").contains("expose"));
     opens(&laptop, "http://192.168.1.10:8000", "Paperless");
 }
 

@@ -172,7 +172,7 @@ fn ipvlan_l3_routes_between_dual_stack_subnets() {
 
 #[test]
 fn exposed_container_works_with_ipvlan() {
-    crate::expose::only_published_ports_open_and_only_replies_leave("ipvlan");
+    crate::expose::only_published_ports_open_and_nothing_else_changes("ipvlan");
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
     }
 
     // A ping is tried too, because the host and an ipvlan container can be a gateway without answering ARP.
-    // The ping of an exposed container would leave through its bridge.
+    // An exposed address has no route for a ping.
     let can_ping = container.endpoint.exposed.is_none();
     let responds = || (can_ping && sender.pings(gateway, SHORT_WAIT)) || sender.finds(container.link, gateway, WAIT);
     if sender.finds(container.link, gateway, SHORT_WAIT) || (is_expected && responds()) {
@@ -75,7 +75,7 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
         return Outcome::Confirmed(container.fault(&failure, None));
     }
 
-    // `explain` cannot send from an exposed container, so the hint must name the likely cause.
+    // `explain` cannot send from an exposed address, so the hint must name the likely cause.
     if let Some(mac) = container.endpoint.mac
         && container.endpoint.exposed.is_some()
     {

@@ -2,6 +2,7 @@
 //!
 //! A service is a container on a network with `.local` names that publishes a TCP port or listens on a web port.
 
+mod exposed;
 mod ports;
 
 use std::net::{IpAddr, SocketAddr};
@@ -37,14 +38,17 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
         return Outcome::NotApplicable;
     }
     let Some(address) = endpoint.ips().next() else { return Outcome::NotApplicable };
-    let Some(listeners) = listeners(&container, address) else { return Outcome::NotApplicable };
+    if let Some(target) = &endpoint.exposed {
+        return exposed::run(&container, target, address);
+    }
+    let Some(listeners) = listeners(&container) else { return Outcome::NotApplicable };
 
     let mut mappings =
         match ports::served(&endpoint.published, endpoint.web_port.map(|web| web.port), &listeners, address) {
             Ok(mappings) => mappings,
-            Err((mapping, closed)) => return report_closed(&container, address, mapping, closed, &listeners),
+            Err((mapping, closed)) => return report_closed(&container, address, mapping, closed, container.age()),
         };
-    if endpoint.published.is_empty() && endpoint.exposed.is_none() {
+    if endpoint.published.is_empty() {
         let web = listeners.iter().filter(|bound| bound.ip().is_unspecified() && WEB_PORTS.contains(&bound.port()));
         mappings.extend(web.map(|bound| Mapping { public: bound.port(), own: bound.port() }));
     }
@@ -55,36 +59,21 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
         return Outcome::Skipped(FORBIDDEN.into());
     }
 
-    // The container replies only to a client that answers ARP.
-    let router = gateway::find(&container, Family::of(address)).map(|(router, _)| router);
-    let router = router.filter(|router| container.sender().finds(container.link, *router, SHORT_WAIT));
+    let router = client(&container, address);
     super::combine(mappings.into_iter().take(MAX_PORTS).map(|mapping| connect(&container, router, address, mapping)))
 }
 
-/// Lists the TCP sockets that the container's program has for the clients of `address`.
-fn listeners(container: &Container<'_>, address: IpAddr) -> Option<Vec<SocketAddr>> {
-    let endpoint = container.endpoint;
-    let mut sockets = liveness::tcp_listeners(&container.sender().open()?).ok()?;
-    sockets.retain(|socket| !endpoint.is_private_tcp_port(socket.port()));
-    if endpoint.exposed.is_none() {
-        return Some(sockets);
-    }
-
-    // Connections to an exposed container are forwarded to its address on the bridge.
-    let bridged = container.links.iter().filter(|link| link.kind == "veth").flat_map(|link| &link.addresses);
-    for socket in &mut sockets {
-        if bridged.clone().any(|own| own.addr() == socket.ip().to_canonical()) {
-            socket.set_ip(address);
-        }
-    }
-    for other in container.round.local_endpoints().filter(|other| other.namespace == endpoint.namespace) {
-        sockets.retain(|socket| publishes(endpoint, socket) || !publishes(other, socket));
-    }
-    Some(sockets)
+/// Returns the router, which stands for the LAN's clients. The container replies only to one that answers ARP.
+fn client(container: &Container<'_>, address: IpAddr) -> Option<IpAddr> {
+    let (router, _) = gateway::find(container, Family::of(address))?;
+    container.sender().finds(container.link, router, SHORT_WAIT).then_some(router)
 }
 
-fn publishes(endpoint: &EndpointView, socket: &SocketAddr) -> bool {
-    endpoint.published.iter().any(|ports| ports.endpoint_ports().contains(&socket.port()))
+/// Lists the TCP sockets that the container's program has for the LAN.
+fn listeners(container: &Container<'_>) -> Option<Vec<SocketAddr>> {
+    let mut sockets = liveness::tcp_listeners(&container.sender().open()?).ok()?;
+    sockets.retain(|socket| !container.endpoint.is_private_tcp_port(socket.port()));
+    Some(sockets)
 }
 
 /// Connects to one port as `router` would, or else from the host.
@@ -100,37 +89,41 @@ fn connect(container: &Container<'_>, router: Option<IpAddr>, address: IpAddr, m
     }
 
     let url = url(container.endpoint, address, mapping);
+    if container.endpoint.exposed.is_some()
+        && let Some(outcome) = exposed::diagnose(container, socket, &url)
+    {
+        return outcome;
+    }
     let client = router.map(|router| router.to_string()).unwrap_or_default();
     let path = if url.contains("://") { url.clone() } else { format!("{client} {socket}") };
     let message = format!(
-        "{url} does not accept connections from the LAN, although the container listens on port {}; hint: run \
+        "{url} does not accept connections from the LAN, although the service listens on port {}; hint: run \
          `trunkline explain {path}` to find the rule or route that stops them",
         mapping.own
     );
     report(container, container.code, &message)
 }
 
+/// Reports a mapping without a listener, in a container that has run for the time `age`.
 fn report_closed(
     container: &Container<'_>,
     address: IpAddr,
     mapping: Mapping,
     closed: Closed,
-    listeners: &[SocketAddr],
+    age: Duration,
 ) -> Outcome {
     let endpoint = container.endpoint;
     let url = url(endpoint, address, mapping);
     let port = mapping.own;
     let name = &endpoint.name;
-    let other_published = listeners.iter().find(|bound| !bound.ip().is_loopback() && publishes(endpoint, bound));
 
-    let cause = match (closed, other_published, endpoint.runtime()) {
+    let cause = match (closed, endpoint.runtime()) {
         (Closed::OtherAddress(bound), ..) => {
             format!("the program listens only on {bound}; hint: configure it to listen on 0.0.0.0:{port}")
         }
-        (_, Some(other), _) if endpoint.exposed.is_some() => format!(
-            "nothing listens on port {port} in the container; hint: if its web page is on port {0}, run `trunkline \
-             expose --port {0} {name}`",
-            other.port()
+        (Closed::OtherPublished(other), _) => format!(
+            "nothing listens on port {port} in the container; hint: if its web page is on port {other}, run `trunkline \
+             expose --port {other} {name}`"
         ),
         (Closed::OtherPort(other), ..) => format!(
             "it leads to port {port}, but the container listens on port {other}; hint: replace {port} with {other} in \
@@ -139,16 +132,19 @@ fn report_closed(
         (.., Some(runtime @ (Runtime::Docker | Runtime::Podman))) => format!(
             "nothing listens on port {port} in the container; hint: check that number, and run `{runtime} logs {name}`"
         ),
+        _ if endpoint.exposed.is_some() => format!(
+            "nothing listens on port {port} of the host; hint: start its program, or run `trunkline expose --undo {name}`"
+        ),
         _ => format!("nothing listens on port {port} in the container; hint: check that number, and read its log"),
     };
 
     // A program can open its ports in any order, but a wrong one is likelier in a file that was edited for the LAN.
     let may_be_starting = match closed {
-        Closed::NoListener => true,
+        Closed::NoListener | Closed::OtherPublished(_) => true,
         Closed::OtherPort(_) => endpoint.not_ready || endpoint.exposed.is_some(),
         Closed::OtherAddress(_) => false,
     };
-    if may_be_starting && container.age() < STARTUP_TIME {
+    if may_be_starting && age < STARTUP_TIME {
         let message = format!("the container may still be starting, but {url} does not open yet, because {cause}");
         return report(container, FindingCode::ContainerNotReady, &message);
     }

@@ -2,18 +2,18 @@
 
 use std::net::IpAddr;
 
-use super::namesakes::{pid, send};
+use super::namesakes::send;
 use super::plan::Project;
 use super::server::Server;
 use super::verify::IPV4;
-use crate::fixtures::dual_stack::{self, Requests};
+use crate::fixtures::dual_stack::Requests;
 use crate::fixtures::recipes::RESOLVED;
 use crate::lifecycle::verify::require;
 
 pub(super) const PROJECT: Project = "films";
 
-/// The names on the LAN, each with its container and its port on the host.
-pub(super) const SERVICES: [(&str, &str, u16); 2] = [("films", "films-app-1", 8096), ("torrent", "films-vpn-1", 9091)];
+/// The names on the LAN, each with its port on the host.
+pub(super) const SERVICES: [(&str, u16); 2] = [("films", 8096), ("torrent", 9091)];
 
 /// The VPN is down, so its kill switch leaves only the LAN.
 const FILE: &str = "
@@ -52,9 +52,10 @@ pub(super) fn check(server: &mut Server<'_>) -> Result<(), String> {
 
     let mut laptop = Requests::new("laptop");
     let mut host = Requests::new("h0");
-    for (name, container, port) in SERVICES {
-        let listing = server.node.run(&format!("nsenter -n -t {} ip -4 -o address", pid(server, container)?))?;
-        let address: Option<IpAddr> = dual_stack::addresses(&listing).into_iter().find(dual_stack::is_on_lan);
+    let listing = server.node.run("trunkline expose")?;
+    for (name, port) in SERVICES {
+        let row = listing.lines().find(|row| row.starts_with(&format!("http://{name}.local ")));
+        let address: Option<IpAddr> = row.and_then(|row| row.rsplit(' ').next()?.parse().ok());
         let address = address.ok_or_else(|| format!("{name} is not exposed"))?;
         let first = server.addresses.entry((name, IPV4)).or_insert_with(|| address.to_string());
         require(*first == address.to_string(), || format!("the address of {name} changed from {first} to {address}"))?;
@@ -65,15 +66,10 @@ pub(super) fn check(server: &mut Server<'_>) -> Result<(), String> {
         host.fetch(address, name);
     }
 
-    laptop.fetch_at_each_address("AAAA", "films.local", 80, "films", RESOLVED);
-
     let mut torrent = Requests::new("torrent");
     torrent.fail_to_fetch("[fd00:1::10]:8000");
     let mut failures = laptop.send(&server.lan.laptop, None);
     failures += &host.send(&server.lan.host, None);
     failures += &send(server, &torrent, "films-torrent-1")?;
-    require(failures.is_empty(), || failures)?;
-
-    let ping = format!("nsenter -n -t {} busybox ping -c 1 -W 1 -I lan0 192.168.1.1", pid(server, "films-vpn-1")?);
-    require(server.node.run(&ping).is_err(), || "the torrent client bypasses its VPN".into())
+    require(failures.is_empty(), || failures)
 }

@@ -24,6 +24,8 @@ pub(super) enum Closed {
     OtherAddress(SocketAddr),
     /// The program listens on this port instead, which is not published.
     OtherPort(u16),
+    /// The program listens on this published port, to which an exposed URL could lead instead.
+    OtherPublished(u16),
     NoListener,
 }
 

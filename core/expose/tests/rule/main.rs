@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod changes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::web::UrlSettings;
@@ -33,6 +35,7 @@ fn container(line: &str) -> Container {
     for word in words {
         match word.split_once('=') {
             Some(("name", name)) => container.name = name.into(),
+            Some(("image", image)) => container.image = image.into(),
             Some(("network", "host")) => container.namespace = Namespace::Host,
             Some(("network", name)) => container.networks = [name.into()].into(),
             Some(("behind", owner)) => container.namespace = Namespace::SharedWith(owner.into()),
@@ -58,7 +61,7 @@ impl Server {
     }
 
     fn lan() -> Lan {
-        Lan { names: ["nas".to_owned()].into(), ..Lan::default() }
+        Lan { names: ["nas".to_owned()].into(), addresses: [[192, 168, 1, 10].into()].into(), ..Lan::default() }
     }
 
     /// Applies the arguments of `trunkline expose`.
@@ -82,6 +85,7 @@ impl Server {
     fn urls(&mut self) -> Vec<String> {
         let services = plan(&self.containers, &self.choices, &Self::lan());
         self.choices.remember_names(&services);
+        self.choices.remember_sidecars(&services);
 
         let mut urls = Vec::new();
         for service in &services {
@@ -112,7 +116,7 @@ fn assert_urls(table: &str) {
 
 #[test]
 fn popular_applications_need_no_label() {
-    assert_urls(include_str!("popular.txt"));
+    assert_urls(include_str!("../popular.txt"));
 }
 
 #[test]
@@ -126,6 +130,8 @@ fn private_containers_are_skipped() {
          f 80:80 trunkline.expose=flase
          g 80:80 trunkline.port=81
          h/web 80:80 com.docker.compose.oneoff=True
+         task 80:80 com.docker.swarm.task.id=1
+         bound 192.168.1.10:81:80 -> http://bound.local 80
          i behind=d trunkline.port=80
          j 127.0.0.1:80:80 9000:9000 -> http://j.local 9000",
     );
@@ -239,9 +245,43 @@ fn invalid_requests_say_why() {
         ("docs --name=nas", "already in use"),
         ("docs --name=my.docs", "letters, digits and hyphens"),
         ("--all --port=80", "exactly one"),
+        ("--port=9090", "both --name and --port"),
+        ("--name=a --port=9090", "already in use"),
+        ("--name=z --port=0", "from 1 to 65535"),
         ("--undo", "or pass --all"),
     ] {
         let error = server.run(arguments).unwrap_err();
         assert!(error.contains(part), "{arguments}: {error}");
     }
+}
+
+#[test]
+fn known_programs_get_their_own_page() {
+    assert_urls(
+        "npm 80:80 81:81 443:443 image=jc21/nginx-proxy-manager:2 -> http://npm.local 81
+         proxy 80:80 443:443 image=traefik:v3
+         traefik-whoami 1:80 image=traefik/whoami -> http://traefik-whoami.local 80
+         code-server 2:8443 -> http://code-server.local 8443
+         peer 3:4001 3:4001/udp
+         gluetun 4:8000
+         player behind=gluetun declares=8000 -> http://player.local 8000
+         house network=host image=ghcr.io/home-assistant/home-assistant:stable -> http://house.local 8123
+         films network=host declares=8096 -> http://films.local 8096
+         moved network=host declares=81",
+    );
+}
+
+#[test]
+fn port_of_a_service_that_was_left_out_opens_under_no_other_name() {
+    let mut server = Server::with(&["vpn 1:8080 2:8090 3:9000", "a behind=vpn declares=8080", "b behind=vpn"]);
+    for arguments in ["a --port=8090", "b --port=8080", "--all", "--undo b"] {
+        server.run(arguments).unwrap();
+    }
+    assert_eq!(server.urls(), ["", "http://a.local 8090", ""]);
+    assert_eq!(plan(&server.containers, &server.choices, &Server::lan())[1].published, ["2:8090".parse().unwrap()]);
+
+    for port in [1, 3] {
+        assert!(server.run(&format!("--name=c --port={port}")).unwrap_err().contains("b, which was left out"));
+    }
+    server.run("--name=c --port=2").unwrap();
 }

@@ -1,0 +1,189 @@
+//! Follows a request for an exposed address to the port of the host that it stands for.
+
+use std::net::{IpAddr, SocketAddr};
+
+use model::view::EndpointView;
+use model::{ExposedTarget, Forward, PortProtocol};
+
+use crate::case::Case;
+use crate::inventory::{Side, Site};
+use crate::observation::Route;
+use crate::path::{Path, Tested};
+use crate::query::Outcome;
+use crate::url::Url;
+use crate::{Cause, Error, Status, Step, StepKind, containers, remedy, step, web};
+
+/// How long to wait for the exposed address once the old URL has responded, in milliseconds.
+const WAIT_MS: u32 = 3300;
+
+/// The exposed address that a TCP or UDP request is for.
+pub(crate) struct Exposed<'a> {
+    side: Side<'a>,
+    endpoint: &'a EndpointView,
+    target: &'a ExposedTarget,
+    protocol: PortProtocol,
+    asked: SocketAddr,
+    host: Site,
+}
+
+impl<'a> Exposed<'a> {
+    /// Returns `None` for other destinations, and for a ping, which the address itself answers.
+    pub(crate) fn find(path: &Path<'a>) -> Option<Self> {
+        let endpoint = path.destination.endpoint()?;
+        Some(Self {
+            side: path.destination.clone(),
+            endpoint,
+            target: endpoint.exposed.as_ref()?,
+            protocol: path.protocol.with_ports()?,
+            asked: path.to,
+            host: Site::host(&endpoint.host),
+        })
+    }
+
+    /// Tests `path` with `probe`, and then the server's response if the request has a URL.
+    pub(crate) fn test(
+        &self,
+        case: &'a Case<'a>,
+        path: &mut Path<'a>,
+        probe: impl Fn(&mut Path<'a>) -> Result<Tested, Error>,
+    ) -> Result<Tested, Error> {
+        let (forward, old) = match self.old_socket(case) {
+            Ok(found) => found,
+            Err(step) => return Ok(Tested { steps: vec![*step], verified: false }),
+        };
+        let inventory = case.inventory;
+        let destination = match inventory.published(&self.host.host, path.protocol, old) {
+            Some((endpoint, _)) => inventory.pinned_container(endpoint),
+            None => inventory.host(&self.host.host),
+        };
+
+        let local_source = path.source.site.as_ref().filter(|site| self.is_routed_by_host(case, &path.source, site));
+        let mut inner = match local_source {
+            Some(_) => Path { destination, to: old, ..path.clone() },
+            None => Path { destination, entry: Some(self.side.clone()), ..path.clone() },
+        };
+        let mut tested = probe(&mut inner)?;
+        if let Some(source) = local_source {
+            let summary = format!("Destination {} becomes {old}", self.asked);
+            tested.steps.insert(0, Step::ok(StepKind::Nat, case.place(&self.host), summary));
+            let flow = case.flow(path.protocol, path.from, self.asked);
+            if tested.verified && case.probe(source, flow, WAIT_MS) != Some(Outcome::Completed) {
+                tested = Tested { steps: vec![self.untranslated(case, old)], verified: false };
+            }
+        }
+        path.from = inner.from;
+
+        match (tested.steps.iter_mut().find(|step| step.status == Status::Failed), &case.url) {
+            (Some(step), _) if step.cause == Some(Cause::FirewallDrop) => {
+                step.evidence.push(format!("{} leads to {old}, so the rules for that port apply", self.asked));
+            }
+            (None, Some(url)) => {
+                tested.steps.extend(web::ask(case, &self.side, (&self.host, old), forward.service_port, url));
+            }
+            _ => {}
+        }
+        Ok(tested)
+    }
+
+    /// Returns the host's socket to which the request leads, or the step that says why nothing can answer.
+    fn old_socket(&self, case: &Case<'_>) -> Result<(Forward, SocketAddr), Box<Step>> {
+        if let Some(step) = self.obstacle(case) {
+            return Err(step.into());
+        }
+        let forward = self.target.forward(self.protocol, self.asked.port()).ok_or_else(|| self.closed(case))?;
+
+        let address = match case.route_to(&self.host, self.asked.ip()) {
+            Some(Route::Via { source, .. }) => forward.host_address.map(IpAddr::V4).or(source),
+            _ => None,
+        };
+        let Some(address) = address else {
+            let summary = format!("{} has no address on network {}", case.name(&self.host), self.endpoint.network);
+            let step = Step::failed(StepKind::Address, Cause::AddressMissing, case.place(&self.host), summary);
+            return Err(step.with_fix("Check the host's own connection to the LAN").into());
+        };
+        Ok((forward, SocketAddr::new(address, forward.host_port)))
+    }
+
+    /// Reports a container that is not running. Its address outlasts it.
+    fn obstacle(&self, case: &Case<'_>) -> Option<Step> {
+        let runtime = self.target.runtime?;
+        let name = &self.side.name;
+        let selector = crate::runtime::Selector::Id(runtime, name.clone());
+        if let Some(found) = containers::on_host(case, &self.host.host, selector).pop() {
+            return found.obstacle(case);
+        }
+
+        let listed = case.observer.exposed()?.services.into_iter().find(|it| it.address == Some(self.asked.ip()))?;
+        if listed.state != expose::view::ExposeState::Removed {
+            return None;
+        }
+        let step = Step::failed(
+            StepKind::Process,
+            Cause::ContainerStopped,
+            case.place(&self.host),
+            format!("{name} was removed"),
+        );
+        Some(step.with_fix("Create the container again, or start its project"))
+    }
+
+    /// Returns whether the host itself translates the requests of `source`, which then never pass the namespace.
+    fn is_routed_by_host(&self, case: &Case<'_>, source: &Side<'_>, site: &Site) -> bool {
+        site.host == self.host.host && source.endpoints.iter().all(|it| case.inventory.is_overlay(&it.network_id))
+    }
+
+    fn closed(&self, case: &Case<'_>) -> Step {
+        let name = &self.side.name;
+        let port = self.asked.port();
+        let published = containers::details(case, &self.side).map(|it| it.container.published).unwrap_or_default();
+        let own = published.iter().find(|it| it.protocol == self.protocol && it.endpoint_ports().contains(&port));
+        let reason = match own.and_then(|ports| ports.address) {
+            Some(address) => format!("it is published only on {address}"),
+            None => "it is not published there".to_owned(),
+        };
+
+        let is_mistyped = case.url.as_ref().is_some_and(|url| url.port == url.scheme.default_port());
+        let suffix = if self.protocol == PortProtocol::Udp { "/udp" } else { "" };
+        let fix = match self.endpoint.url() {
+            Some(url) if is_mistyped || self.target.runtime.is_none() => format!("Open {url} instead"),
+            _ => format!("To open it, publish it as \"{port}:{port}{suffix}\", and recreate {name}"),
+        };
+
+        let open = self.target.forwards.iter().filter(|it| it.protocol == self.protocol).map(|it| it.port);
+        let summary = format!("Port {port} of {name} is closed on the LAN, because {reason}");
+        Step::failed(
+            StepKind::Firewall,
+            Cause::PortClosed,
+            case.place(self.side.site.as_ref().unwrap_or(&self.host)),
+            summary,
+        )
+        .notes(open.clone().next().map(|_| format!("Its exposed address accepts {}", step::list(open))))
+        .with_fix(fix)
+    }
+
+    fn untranslated(&self, case: &Case<'_>, old: SocketAddr) -> Step {
+        let summary = format!("{old} responds, but the exposed address {} does not", self.asked);
+        Step::failed(StepKind::Nat, Cause::PacketLost, case.place(&self.host), summary)
+            .note("A client's own firewall and egress policy see the exposed address")
+            .note("In an unprivileged LXC container, the kernel may forbid the host's rules for it")
+            .with_fix(format!("Connect to {old} instead"))
+    }
+}
+
+/// Returns the fix for an exposed `url` whose container listens on the `open` ports, but not on that of the URL.
+pub(super) fn other_port(case: &Case<'_>, url: &Url, open: &[u16]) -> Option<String> {
+    let endpoint = super::endpoints(case)
+        .find(|it| it.mdns_names.contains(&url.host) || it.ips().any(|own| own.to_string() == url.host))?;
+    let target = endpoint.exposed.as_ref()?;
+    let name = &endpoint.name;
+    if endpoint.web_port.is_some_and(|web| open.contains(&web.port)) {
+        return Some(format!("Open {} instead", endpoint.url()?));
+    }
+
+    let is_published = |port: u16| target.forward(PortProtocol::Tcp, port).is_some();
+    let port =
+        open.iter().copied().filter(|port| expose::may_serve_web(*port)).min_by_key(|port| !is_published(*port))?;
+    if is_published(port) && port != url.port && remedy::is_plain(name) {
+        return Some(case.run_in(&Site::host(&endpoint.host), "", &format!("trunkline expose {name} --port {port}")));
+    }
+    Some(format!("Correct its ports so that they lead to port {port}, and recreate {name}"))
+}

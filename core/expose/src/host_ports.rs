@@ -1,0 +1,115 @@
+//! The ports of the host that no runtime publishes: those of containers on the host's network, and those that the user
+//! has named.
+
+use model::web::WebPort;
+use model::{PortProtocol, PublishedPorts};
+
+use crate::{Choices, Container, Lan, Namespace, Service, Target};
+
+/// The web ports of images that are meant for the host's network, and so may declare none.
+const UNDECLARED: [(&str, u16); 5] =
+    [("esphome", 6052), ("home-assistant", 8123), ("homeassistant", 8123), ("plex", 32400), ("pms-docker", 32400)];
+
+/// A socket of the host that accepts requests from the LAN.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listener {
+    /// Its protocol.
+    pub protocol: PortProtocol,
+    /// Its port.
+    pub port: u16,
+    /// The ID of the container on the host's network that has it.
+    pub container: Option<String>,
+    /// Whether it has only just appeared, so that it may be that of a container that is starting.
+    pub is_new: bool,
+}
+
+/// A port of the host to which the user has given a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedPort {
+    /// Its endpoint, which accepts nothing while the port is refused.
+    pub target: Target,
+    /// The name of a container that was left out, and whose port this may be.
+    pub refused_by: Option<String>,
+}
+
+/// Returns the identity of the port with `name`. No container's name has a colon.
+pub(crate) fn key(name: &str) -> String {
+    format!(":{name}")
+}
+
+pub(crate) fn single(protocol: PortProtocol, port: u16) -> PublishedPorts {
+    PublishedPorts { address: None, host: port, endpoint: port, count: 1, protocol }
+}
+
+impl Listener {
+    pub(crate) fn is_among(&self, ports: &PublishedPorts) -> bool {
+        self.protocol == ports.protocol && ports.host_ports().contains(&self.port)
+    }
+}
+
+/// Returns the ports that the configuration of a container on the host's network names.
+fn configured(container: &Container, choices: &Choices) -> Vec<PublishedPorts> {
+    let known = UNDECLARED.iter().filter(|(image, _)| *image == container.program()).map(|(_, port)| *port);
+    let web = known.chain(choices.port_of(container)).map(|port| (PortProtocol::Tcp, port));
+    web.chain(container.declared.iter().copied()).map(|(protocol, port)| single(protocol, port)).collect()
+}
+
+/// Returns the ports of a `container` on the host's network. An image can declare any port, such as that of the host's
+/// SSH server, so those that something else has do not count.
+pub(crate) fn of_container(
+    container: &Container,
+    all: &[Container],
+    choices: &Choices,
+    lan: &Lan,
+) -> Vec<PublishedPorts> {
+    let mut published = Vec::new();
+    let mut refused = Vec::new();
+    for other in all.iter().filter(|other| other.key() != container.key()) {
+        if other.namespace == Namespace::Host && choices.leaves_out(other, other) {
+            refused.extend(configured(other, choices));
+        } else if other.namespace == Namespace::Own && other.pid.is_some() {
+            published.extend(other.published.iter().filter(|ports| lan.reaches(ports)));
+        }
+    }
+
+    let mut own = Vec::new();
+    for port in configured(container, choices) {
+        let listeners: Vec<&Listener> = lan.listeners.iter().filter(|it| it.is_among(&port)).collect();
+        let is_proven = listeners.iter().any(|it| it.container.as_ref() == Some(&container.id));
+        let is_doubtful = refused.contains(&port) || (container.pid.is_some() && !listeners.is_empty());
+        if lan.reaches(&port) && (is_proven || !is_doubtful) && !published.iter().any(|other| port.overlaps(other)) {
+            own.push(port);
+        }
+    }
+    PublishedPorts::merged(own)
+}
+
+/// Plans the ports of the host that the user has named.
+pub fn named_ports(services: &[Service], choices: &Choices, lan: &Lan) -> Vec<NamedPort> {
+    let mut named = Vec::new();
+    for (name, &web) in &choices.ports {
+        let refused_by = refusal(web, services, lan).map(|service| service.container.name.clone());
+        let mut target = Target::of_host_port(name, web);
+        if refused_by.is_some() {
+            target.exposed.forwards.clear();
+        }
+        named.push(NamedPort { target, refused_by });
+    }
+    named
+}
+
+/// Returns a running service that was left out, and that may be behind the host's port `web`.
+pub(crate) fn refusal<'a>(web: WebPort, services: &'a [Service], lan: &Lan) -> Option<&'a Service> {
+    let port = single(PortProtocol::Tcp, web.port);
+    let has_port = |all: &[PublishedPorts]| all.iter().any(|ports| lan.reaches(ports) && ports.overlaps(&port));
+    let running = || services.iter().filter(|service| service.pid.is_some());
+    if running().any(|service| !service.is_left_out && has_port(&service.published)) {
+        return None;
+    }
+
+    running().filter(|service| service.is_left_out).find(|Service { container, published, behind, .. }| {
+        let owner = running().map(|it| &it.container).find(|it| Some(&it.name) == behind.as_ref()).unwrap_or(container);
+        let mut sockets = lan.listeners.iter().filter(|it| it.container.as_ref() == Some(&container.id));
+        has_port(published) || has_port(&owner.published) || sockets.any(|socket| socket.is_among(&port))
+    })
+}

@@ -1,0 +1,160 @@
+//! Tests what happens to an endpoint while the containers of its service come and go.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::{Attachment, Endpoint, PortProtocol, Runtime};
+use serde_json::json;
+use trunkline_expose::{Change, Lan, Listener, Situation, Target, changes, plan};
+
+use super::{Server, container};
+
+/// A server after `expose --all`.
+struct Exposed {
+    server: Server,
+    endpoints: Vec<Endpoint>,
+    listeners: Vec<Listener>,
+    known: BTreeSet<Runtime>,
+}
+
+impl Exposed {
+    fn with(lines: &[&str]) -> Self {
+        let mut server = Server::with(lines);
+        server.run("--all").unwrap();
+        server.urls();
+
+        let mut exposed =
+            Self { server, endpoints: Vec::new(), listeners: Vec::new(), known: [Runtime::Docker].into() };
+        for change in changes(&exposed.situation(0)).into_values() {
+            if let Change::Attach(target) = change {
+                exposed.endpoints.push(endpoint(exposed.endpoints.len(), target));
+            }
+        }
+        exposed.server.choices.remember_containers(&exposed.endpoints);
+        exposed
+    }
+
+    fn situation(&self, idle_seconds: u64) -> Situation {
+        let lan = Lan { listeners: self.listeners.clone(), ..Server::lan() };
+        let mut situation = Situation {
+            services: plan(&self.server.containers, &self.server.choices, &lan),
+            choices: self.server.choices.clone(),
+            endpoints: self.endpoints.clone(),
+            known: self.known.clone(),
+            unread: BTreeSet::new(),
+            idle: [].into(),
+            lan,
+        };
+        let idle = self.endpoints.iter().filter(|endpoint| situation.is_idle(endpoint));
+        situation.idle = idle.map(|endpoint| (endpoint.id.clone(), Duration::from_secs(idle_seconds))).collect();
+        situation
+    }
+
+    /// Describes the changes once the containers have been those in `lines` for `seconds`.
+    fn after(&mut self, seconds: u64, lines: &[&str]) -> String {
+        self.server.containers = lines.iter().map(|line| container(line)).collect();
+        let mut described = Vec::new();
+        for (key, change) in changes(&self.situation(seconds)) {
+            described.push(match change {
+                Change::Attach(_) => format!("attach {key}"),
+                Change::Update(_, target) => {
+                    let pairs = target.exposed.forwards.iter().map(|it| format!(" {}>{}", it.port, it.host_port));
+                    format!("update {key}{}", String::from_iter(pairs))
+                }
+                Change::Detach(_) => format!("detach {key}"),
+                Change::Release(..) => format!("release {key}"),
+            });
+        }
+        described.join(", ")
+    }
+
+    fn listen(&mut self, port: u16, container: Option<&str>, is_new: bool) {
+        let container = container.map(str::to_owned);
+        self.listeners = vec![Listener { protocol: PortProtocol::Tcp, port, container, is_new }];
+    }
+}
+
+fn endpoint(number: usize, Target { exposed, container, aliases, options }: Target) -> Endpoint {
+    let id = format!("{number:064}");
+    let host = model::HostId::from_entropy(Default::default());
+    let record = json!({
+        "schema": 1, "id": id, "name": "e", "network": id, "ep_iface": {}, "host": host, "created": 0,
+        "attachment": Attachment::remote(),
+    });
+    Endpoint { exposed: Some(exposed), container, aliases, options, ..serde_json::from_value(record).unwrap() }
+}
+
+#[test]
+fn only_the_users_word_releases_a_lease() {
+    let mut exposed = Exposed::with(&["media/films 1:8096"]);
+    for (seconds, lines, expected) in [
+        (9999, &["media/films 1:8096 stopped"][..], ""),
+        (9999, &["media/films stopped"], ""),
+        (899, &[], ""),
+        (900, &[], "detach media/films"),
+        (0, &["media/films 2:8096"], "update media/films 80>2 2>2 8096>2"),
+        (0, &["media/films 127.0.0.1:1:8096"], "detach media/films"),
+        (0, &["media/films network=lan stopped"], "detach media/films"),
+        (0, &["other/films 2:80 name=media-films-1"], "detach media/films"),
+        (0, &["media/films 1:8096 trunkline.expose=false"], "release media/films"),
+    ] {
+        assert_eq!(exposed.after(seconds, lines), expected, "{lines:?}");
+    }
+
+    exposed.known.clear();
+    assert_eq!(exposed.after(9999, &[]), "");
+    exposed.server.run("--undo media").unwrap();
+    assert_eq!(exposed.after(0, &[]), "release media/films");
+}
+
+#[test]
+fn finished_job_does_not_hold_its_address() {
+    let mut exposed = Exposed::with(&["job 1:80"]);
+    assert_eq!(exposed.after(29, &[]), "");
+    assert_eq!(exposed.after(30, &[]), "detach job");
+    assert_eq!(exposed.after(899, &["job 1:80 stopped"]), "");
+    assert_eq!(exposed.after(900, &["job 1:80 stopped"]), "detach job");
+}
+
+#[test]
+fn address_does_not_lead_to_a_port_with_another_owner() {
+    let stopped = "media/films 1:80 2:2/udp stopped";
+    let mut exposed = Exposed::with(&["media/films 1:80 2:2/udp"]);
+    assert_eq!(exposed.after(0, &[stopped, "db 1:5432"]), "update media/films 2>2");
+    assert_eq!(exposed.after(0, &[stopped, "db 1:5432 stopped", "local 127.0.0.1:1:80"]), "");
+
+    exposed.listen(1, None, true);
+    assert_eq!(exposed.after(9, &[stopped]), "");
+    exposed.listen(1, None, false);
+    assert_eq!(exposed.after(0, &[stopped]), "");
+    assert_eq!(exposed.after(9, &[stopped]), "update media/films 2>2");
+}
+
+#[test]
+fn container_on_the_hosts_network_does_not_get_the_hosts_ssh_port() {
+    let line = "git network=host declares=22 trunkline.port=3000";
+    let mut exposed = Exposed::with(&[line]);
+    exposed.listen(22, Some(line), false);
+    assert_eq!(exposed.after(0, &[line]), "");
+    exposed.listen(22, None, false);
+    assert_eq!(exposed.after(0, &[line]), "update git 80>3000 3000>3000");
+}
+
+#[test]
+fn application_behind_a_vpn_keeps_its_url_when_another_container_joins() {
+    let mut exposed = Exposed::with(&["vpn 1:8090", "torrent behind=vpn"]);
+    assert_eq!(exposed.after(0, &["vpn 1:8090", "torrent behind=vpn", "shell behind=vpn"]), "");
+    exposed.listen(1, None, false);
+    assert_eq!(exposed.after(9, &["vpn 1:8090", "torrent behind=vpn stopped"]), "");
+    assert_eq!(exposed.after(9, &["vpn 1:8090"]), "");
+}
+
+#[test]
+fn full_pool_stops_only_new_services_until_the_next_request() {
+    let mut exposed = Exposed::with(&["old 1:80"]);
+    exposed.endpoints.clear();
+    exposed.server.choices.is_pool_full = true;
+    assert_eq!(exposed.after(0, &["old 1:80", "new 2:80"]), "attach old");
+    exposed.server.run("--all").unwrap();
+    assert_eq!(exposed.after(0, &["old 1:80", "new 2:80"]), "attach new, attach old");
+}

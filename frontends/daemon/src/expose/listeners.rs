@@ -1,0 +1,69 @@
+//! Follows the host's own sockets, which show whose a port is if no runtime publishes it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use explain::Protocol;
+use expose::{Container, Lan, Listener, Namespace};
+use model::PortProtocol;
+use probe::path::sockets;
+
+/// How long a reading is used. For each, the kernel walks its whole connection table.
+const MAX_AGE: Duration = Duration::from_secs(3);
+
+/// The latest reading.
+#[derive(Debug, Default)]
+pub(super) struct Listeners {
+    read_at: Option<Instant>,
+    /// The running containers on the host's network, with their main processes.
+    containers: Vec<(String, u32)>,
+    /// The sockets by inode, each with the time at which it was first seen.
+    sockets: BTreeMap<u64, (Listener, Instant)>,
+}
+
+impl Listeners {
+    /// Returns the sockets that the LAN can reach. They are not read unless one of `all` uses the host's network, or
+    /// a service `is_idle`.
+    pub(super) fn current(&mut self, all: &[Container], lan: &Lan, is_idle: bool) -> Vec<Listener> {
+        let on_host = all.iter().filter(|container| container.namespace == Namespace::Host);
+        let containers: Vec<_> = on_host.filter_map(|it| Some((it.id.clone(), it.pid?))).collect();
+        if containers.is_empty() && !is_idle {
+            return Vec::new();
+        }
+
+        if containers != self.containers || self.read_at.is_none_or(|at| at.elapsed() >= MAX_AGE) {
+            self.read(containers, lan);
+        }
+        self.sockets.values().map(|(listener, _)| listener.clone()).collect()
+    }
+
+    fn read(&mut self, containers: Vec<(String, u32)>, lan: &Lan) {
+        let now = Instant::now();
+        let is_on_lan = |address: IpAddr| address.is_unspecified() || lan.addresses.contains(&address);
+        let mut previous = std::mem::take(&mut self.sockets);
+        let mut has_changed = containers != self.containers;
+        for (protocol, kind) in [(PortProtocol::Tcp, Protocol::Tcp), (PortProtocol::Udp, Protocol::Udp)] {
+            for (bound, inode) in sockets::listening(kind) {
+                if !is_on_lan(bound.ip().to_canonical()) {
+                    continue;
+                }
+                let known = previous.remove(&inode).map(|(listener, since)| (listener.container, since));
+                has_changed |= known.is_none();
+                let (container, since) = known.unwrap_or((None, now));
+                let listener = Listener { protocol, port: bound.port(), container, is_new: now - since < MAX_AGE };
+                self.sockets.insert(inode, (listener, since));
+            }
+        }
+
+        for (id, pid) in containers.iter().filter(|_| has_changed) {
+            for inode in sockets::of_container(*pid) {
+                if let Some((listener, _)) = self.sockets.get_mut(&inode) {
+                    listener.container = Some(id.clone());
+                }
+            }
+        }
+        self.containers = containers;
+        self.read_at = Some(now);
+    }
+}
