@@ -142,6 +142,7 @@ impl EndpointRequest {
     /// Describes the container for which the endpoint is requested.
     pub(crate) fn holder(&self) -> Holder {
         Holder::new(self.name.as_ref(), self.owner.as_ref(), &self.aliases, &self.container)
+            .exposing(self.exposed.as_ref())
     }
 
     /// Builds the record of a new endpoint on `host` with the allocated addresses `ep_iface`.

@@ -293,6 +293,14 @@ async function standaloneHost() {
     await page.getByLabel("Filter").fill("stopped");
     await until(async () => (await table.locator("tbody tr").count()) === 1);
   });
+
+  await step(session, "a bookmark needs no token until the user signs out", async () => {
+    server.requiresToken = true;
+    await page.evaluate(() => sessionStorage.clear());
+    await page.reload();
+    await page.getByRole("button", { name: "Sign out" }).click();
+    await shown(page.getByText("Enter the access token"));
+  });
   await page.close();
   server.close();
 }

@@ -27,6 +27,8 @@ pub enum Cause {
     PortClosed,
     /// The server does not speak the URL's protocol, such as HTTPS.
     WrongProtocol,
+    /// The TLS handshake fails, usually because the server has no certificate for the name.
+    TlsFailed,
     /// The server responds with an HTTP error.
     HttpError,
     /// The server redirects the browser to another scheme, name or port.

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use model::Runtime;
 use model::view::EndpointView;
 
 use crate::case::Case;
@@ -72,7 +73,8 @@ impl<'a> Search<'a, '_> {
             // Exposing a container does not change how others find it.
             named.retain(|side| side.endpoint().is_none_or(|endpoint| endpoint.exposed.is_none()));
         }
-        if !self.only_dns && !named.is_empty() {
+        // A URL opens only if its name resolves.
+        if !self.only_dns && case.url.is_none() && !named.is_empty() {
             return self.by_records(&named);
         }
         self.by_dns(&named)
@@ -106,8 +108,11 @@ impl<'a> Search<'a, '_> {
                 _ => return Ok(Destination::Missing(vec![missing])),
             },
         };
-        if source.site.is_some() {
-            step = step.note(format!("Programs on {} need an mDNS client, such as libnss-mdns", source.name));
+        if let Some(host) = &source.site {
+            step = names::on_host(case, host, name, &addresses, step);
+            if step.status == Status::Failed {
+                return Ok(Destination::Missing(vec![step]));
+            }
         }
         if source.name.parse().is_ok_and(|own| !lan::is_in_subnets(case, own)) {
             // The router may have a reflector.
@@ -265,7 +270,7 @@ impl<'a> Search<'a, '_> {
         }
 
         // An application in a container would use the name, but neither a host nor an ID involves DNS.
-        if self.only_dns || (source.is_container() && first.container.has_name(name)) {
+        if self.only_dns || case.url.is_some() || (source.is_container() && first.container.has_name(name)) {
             return Ok(first.out_of_reach(case, source, name).map(|step| Destination::Missing(vec![step])));
         }
         let running = all.iter().filter(|found| found.is_running());
@@ -286,11 +291,14 @@ impl Destination<'_> {
     }
 }
 
-/// Returns whether DNS should know `side` as `name`. It has no IDs, and a pod's name depends on the source's namespace.
+/// Returns whether DNS should know `side` as `name`. A pod's name depends on the source's namespace.
 fn is_in_dns(side: &Side<'_>, name: &str) -> bool {
     let Some(endpoint) = side.endpoint() else { return false };
-    endpoint.container.namespace.is_none()
-        && endpoint.aliases.iter().chain([&side.name]).any(|known| name.starts_with(known))
+    let container = &endpoint.container;
+    let is_hostname = container.hostname.as_ref().is_some_and(|hostname| hostname.as_str() == name)
+        || (endpoint.runtime() == Some(Runtime::Docker) && container.short_id() == Some(name));
+    container.namespace.is_none()
+        && (is_hostname || endpoint.aliases.iter().chain([&side.name]).any(|known| name.starts_with(known)))
 }
 
 pub(crate) fn validate(address: IpAddr, family: Option<Family>) -> Result<(), Error> {

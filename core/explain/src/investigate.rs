@@ -39,7 +39,10 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     case.url = Some(next);
     let mut second = investigate(&case, request)?;
     if second.verdict == Verdict::Reachable {
-        return Ok(first);
+        let Some((_, further)) = case.redirect.take() else { return Ok(first) };
+        second.verdict = Verdict::Inconclusive;
+        second.cause = Some(Cause::HttpRedirect);
+        second.summary = further.summary;
     }
 
     // The usual advice would lead back to the first URL.
@@ -55,7 +58,7 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
 fn multicast_caveat(case: &Case<'_>, report: &Report) -> Option<String> {
     let url = case.url.as_ref().filter(|url| case.is_from_lan && lan::names::label(&url.host).is_some())?;
     let by_address = Url { host: report.destination.address?.to_string(), ..url.clone() };
-    Some(format!("If a device opens only {by_address}, its VPN, access point or switch blocks multicast DNS"))
+    Some(format!("If a device opens only {by_address}, its VPN, access point or switch may block multicast DNS"))
 }
 
 fn investigate<'a>(case: &'a Case<'a>, request: &Request) -> Result<Report, Error> {
@@ -170,7 +173,7 @@ fn follow<'a>(
     if let Some(url) = &case.url
         && !has_failed(&steps)
     {
-        steps.extend(web::test(case, path, url));
+        steps.push(web::test(case, path, url));
     }
     Ok(Tested { steps, verified: result.verified })
 }

@@ -17,6 +17,7 @@
 
 mod address;
 mod any_mac;
+pub mod browser;
 mod case;
 mod cause;
 mod containers;
@@ -57,3 +58,4 @@ pub use network_policy::allows_ping;
 pub use query::Observer;
 pub use report::{AddressResult, Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
 pub use request::{Error, Protocol, Request, Target};
+pub use url::Url;

@@ -176,13 +176,17 @@ pub enum Action {
         /// The name without `.local`.
         label: String,
     },
-    /// Starts a conversation with a web server in the namespace. Answer: `Web`.
-    Greet {
+    /// Sends a browser's request for `/`, and follows its redirects on the same server. Answer: `Web`.
+    Browse {
         /// The server's socket.
         server: SocketAddr,
-        /// The `Host` header for the request `HEAD /`, or `None` to start a TLS handshake.
-        host: Option<String>,
+        /// Whether to use TLS.
+        scheme: model::web::Scheme,
+        /// The `Host` header.
+        host: String,
     },
+    /// Looks up a name as the host's own programs do. Answer: `Addresses`.
+    SystemLookup(String),
     /// Asks a DNS server for something that it need not forward. Answer: `Responds`.
     DnsLiveness(IpAddr),
     /// Sends one DNS query. Answer: `Dns`.
@@ -263,7 +267,7 @@ pub enum Outcome {
     Error(String),
 }
 
-/// How a server responds to [`Action::Greet`].
+/// How a server responds to [`Action::Browse`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebResponse {
     /// With an HTTP response.
@@ -273,8 +277,10 @@ pub enum WebResponse {
         /// The `Location` header.
         location: Option<String>,
     },
-    /// With a TLS record.
-    Tls,
+    /// With redirects that lead back to an earlier one.
+    RedirectLoop,
+    /// With TLS, but its handshake fails for this reason.
+    HandshakeFailed(String),
     /// In another protocol.
     Other,
     /// By closing the connection.

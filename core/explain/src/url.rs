@@ -6,17 +6,31 @@ use model::web::Scheme;
 
 use crate::{Error, Protocol, Target};
 
+/// The origin of a web page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Url {
-    pub(crate) scheme: Scheme,
+pub struct Url {
+    /// The protocol.
+    pub scheme: Scheme,
     /// The name in lowercase, or the IP address.
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
     /// Whether the URL is for another page than `/`.
     pub(crate) has_path: bool,
 }
 
 impl Url {
+    /// Returns the URL of the front page of `host`, which is a name in lowercase or an IP address.
+    pub fn new(scheme: Scheme, host: impl ToString, port: u16) -> Self {
+        Self { scheme, host: host.to_string(), port, has_path: false }
+    }
+
+    /// Returns the same socket with HTTPS in place of HTTP, or the reverse.
+    #[must_use]
+    pub fn with_other_scheme(&self) -> Self {
+        Self { scheme: if self.is_https() { Scheme::Http } else { Scheme::Https }, ..self.clone() }
+    }
+
     /// Parses an HTTP or HTTPS URL. Errors do not repeat it, because it can contain a password.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
@@ -37,7 +51,7 @@ impl Url {
 
     /// Returns the URL for `port` of `host`, with the scheme that is usual for that port.
     pub(crate) fn of(host: &str, port: u16) -> Self {
-        Self { scheme: Scheme::of_port(port), host: host.to_owned(), port, has_path: false }
+        Self::new(Scheme::of_port(port), host, port)
     }
 
     /// Returns the value of the `Host` header.

@@ -1,70 +1,66 @@
-//! Tests whether the server behind a URL responds in the URL's protocol, once the path to it works.
+//! Turns the server's response to a URL into a step, once the path to it works.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
-use model::web::{Scheme, WebPort};
+use model::web::WebPort;
 
+use crate::browser::{Reception, Visit};
 use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::path::Path;
-use crate::query::{Action, Answer, WebResponse};
+use crate::query::WebResponse;
 use crate::url::Url;
-use crate::{Cause, Direction, Status, Step, StepKind, containers, remedy};
+use crate::{Cause, Direction, Status, Step, StepKind, containers, lan, remedy};
 
-/// Returns the step for the server's response, or `None` if it is not in a container that can be asked.
-pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Option<Step> {
+/// Returns the step for the server's response. In place of a device on the LAN, a container there asks itself, because
+/// its host may be unable to.
+pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Step {
     let side = &path.destination;
-    let site = side.site.as_ref().filter(|site| site.space.is_container())?;
-    ask(case, side, (site, path.to), case.inventory.socket_behind(side, path.protocol, path.to).port(), url)
+    let itself = side.site.as_ref().filter(|_| lan::endpoint_at(case, side, path.to.ip()).is_some());
+    let sender = path.source.site.as_ref().or(itself).cloned().unwrap_or_else(|| case.this_host());
+    ask(case, side, (&sender, path.to), case.inventory.socket_behind(side, path.protocol, path.to).port(), url)
 }
 
-/// Sends a request for `url` to a `server` in its own namespace. It leads to `port` of `side`.
-pub(crate) fn ask(case: &Case<'_>, side: &Side<'_>, server: (&Site, SocketAddr), port: u16, url: &Url) -> Option<Step> {
-    let (sender, server) = server;
-    let site = side.site.as_ref()?;
-    let greet = |host| match case.act(sender, Action::Greet { server, host })? {
-        Answer::Web(response) => Some(response),
-        _ => None,
-    };
-
-    // Many HTTPS servers respond to plain HTTP with status 400.
-    let mut response = greet(Some(url.authority()))?;
-    let is_http = matches!(response, WebResponse::Http { status, .. } if status != 400);
-    if (url.is_https() || !is_http) && greet(None)? == WebResponse::Tls {
-        response = WebResponse::Tls;
-    }
-
+/// Sends a request for `url` from a namespace to a socket, which leads to `port` of `side`.
+pub(crate) fn ask(
+    case: &Case<'_>,
+    side: &Side<'_>,
+    (sender, server): (&Site, SocketAddr),
+    port: u16,
+    url: &Url,
+) -> Step {
     let name = &side.name;
+    let place = side.site.as_ref().map(|site| case.place(site)).unwrap_or_default();
+    let works = |summary: String| Step::ok(StepKind::Process, place.clone(), summary);
     let fail = |cause, problem: &str| {
-        let summary = format!("The server on port {port} of {name} {problem}");
-        Step::failed(StepKind::Process, cause, case.place(site), summary)
+        Step::failed(StepKind::Process, cause, place.clone(), format!("The server on port {port} of {name} {problem}"))
     };
-    let works = |detail: &str| Step::ok(StepKind::Process, case.place(site), format!("{name} responds with {detail}"));
-    let other_scheme = other_scheme(side, url, port);
 
-    let mut step = match response {
-        WebResponse::Tls if url.is_https() => works("TLS").note("Its certificate is not checked"),
-        WebResponse::Tls => fail(Cause::WrongProtocol, "speaks HTTPS, not HTTP").with_fix(other_scheme),
-        WebResponse::Http { .. } if url.is_https() => {
-            fail(Cause::WrongProtocol, "speaks HTTP, not HTTPS").with_fix(other_scheme)
+    let visit = Visit { url: url.clone(), server };
+    let mut step = match visit.run(|action| case.act(sender, action)) {
+        None => fail(Cause::NotInspected, "could not be asked for its page").with_status(Status::Unknown),
+        Some(Reception::Page(status)) => {
+            let caveat = if url.is_https() { " (its certificate is not checked)" } else { "" };
+            works(format!("{name} responds with HTTP status {status}{caveat}"))
         }
-        WebResponse::Http { status, location } => {
-            let step = works(&format!("HTTP status {status}"));
-            match location.and_then(|location| Url::parse(&location).ok()) {
-                Some(next) if status / 100 == 3 && !url.has_path => redirected(case, url, next, step),
-                _ => judge_status(url, status, step),
-            }
+        Some(Reception::Redirect(next)) => redirected(case, url, &next, works(format!("{url} redirects to {next}"))),
+        Some(Reception::RedirectToLoopback(next)) => fail(Cause::HttpRedirect, &format!("redirects to {next}"))
+            .note("On another device, that address is the device itself")
+            .with_fix(format!("Set the application's base URL to {url}, and restart it")),
+        Some(Reception::NameRejected(response)) => {
+            fail(Cause::HttpError, &format!("rejects the name {}: it {}", url.host, response.describe()))
+                .note(format!("It accepts a request for {}", visit.by_address()))
+                .with_fix(format!("Add {} to the application's allowed hosts", url.host))
         }
-        WebResponse::Other => fail(Cause::WrongProtocol, "speaks neither HTTP nor HTTPS")
-            .with_fix("Use the port of its web interface, or the service's own client"),
-        WebResponse::Closed => {
-            fail(Cause::NoReply, "closes the connection without a response").with_status(Status::Unknown)
+        Some(Reception::OtherScheme) => {
+            let problem = if url.is_https() { "speaks HTTP, not HTTPS" } else { "speaks HTTPS, not HTTP" };
+            fail(Cause::WrongProtocol, problem).with_fix(other_scheme(side, url, port))
         }
-        WebResponse::Silent => {
-            let step = fail(Cause::NoReply, "accepts connections, but does not respond in time");
-            let restart = containers::details(case, side).map(|found| found.run(case, "restart"));
-            let fix = restart.map(|restart| format!("If this persists, the program hangs. {restart}"));
-            Step { status: Status::Unknown, fix, ..step }
+        Some(Reception::Failure(response)) => {
+            let is_exposed = side.endpoint().is_some_and(|endpoint| endpoint.exposed.is_some());
+            let step = failure(case, side, url, &response, fail(Cause::HttpError, &response.describe()));
+            let is_compared = is_exposed && response != WebResponse::Silent;
+            step.notes(is_compared.then(|| format!("Its old URL, {}, has no page either", visit.by_address())))
         }
     };
 
@@ -72,57 +68,70 @@ pub(crate) fn ask(case: &Case<'_>, side: &Side<'_>, server: (&Site, SocketAddr),
         let logs = containers::details(case, side).map(|found| found.read_logs(case));
         step = step.with_fix(logs.unwrap_or_else(|| format!("Find out why in the log of {name}")));
     }
-    Some(step.with_direction(Direction::Reply))
+    step.with_direction(Direction::Reply)
+}
+
+/// Completes the failed `step` for a `response` that is no page.
+fn failure(case: &Case<'_>, side: &Side<'_>, url: &Url, response: &WebResponse, step: Step) -> Step {
+    let with_cause = |cause| Step { cause: Some(cause), ..step.clone() };
+    match response {
+        WebResponse::Http { status, .. } => error_status(url, *status, step),
+        WebResponse::RedirectLoop => {
+            with_cause(Cause::HttpRedirect).with_fix(format!("Set the application's base URL to {url}"))
+        }
+        WebResponse::HandshakeFailed(_) => {
+            with_cause(Cause::TlsFailed).with_fix(format!("Give the server a site and a certificate for {}", url.host))
+        }
+        WebResponse::Other => {
+            with_cause(Cause::WrongProtocol).with_fix("Use the port of its web interface, or the service's own client")
+        }
+        WebResponse::Closed => with_cause(Cause::NoReply),
+        WebResponse::Silent => {
+            let restart = containers::details(case, side).map(|found| found.run(case, "restart"));
+            let fix = restart.map(|restart| format!("If this persists, the program hangs. {restart}"));
+            Step { status: Status::Unknown, fix, ..with_cause(Cause::NoReply) }
+        }
+    }
+}
+
+fn error_status(url: &Url, status: u16, step: Step) -> Step {
+    let step = match status {
+        400 | 421 => step.with_fix(format!("If the application has a list of allowed hosts, add {} to it", url.host)),
+        403 => step.with_fix("Check which hosts and clients the application allows"),
+        404 => step.with_fix("Check whether its page has another port or path, or its proxy expects another name"),
+        502 | 504 => step.note("It is a proxy that gets no response from the service behind it"),
+        _ => step.note("The network works, but the application does not"),
+    };
+    if url.has_path {
+        step.note("The request was for /, not for the URL's path").with_status(Status::Unknown)
+    } else {
+        step
+    }
 }
 
 /// Returns the fix for a server on `port` that has the other scheme than `url`.
 fn other_scheme(side: &Side<'_>, url: &Url, port: u16) -> String {
-    let scheme = if url.is_https() { Scheme::Http } else { Scheme::Https };
-    let open = format!("Open {} instead", Url { scheme, port, ..url.clone() });
+    let other = Url { port, ..url.with_other_scheme() };
     let name = &side.name;
     match side.endpoint().filter(|endpoint| endpoint.web_port == Some(WebPort { port, scheme: url.scheme })) {
         Some(endpoint) if endpoint.exposed.is_some() && remedy::is_plain(name) => {
-            format!("{open}. To correct its URL, run `trunkline expose {name} --scheme {scheme}`")
+            format!("Open {other} instead. To correct its URL, run `trunkline expose {name} --scheme {}`", other.scheme)
         }
-        _ => open,
+        _ => format!("Open {other} instead"),
     }
 }
 
-/// Marks a status that a browser would get too. Others can be due to the method, the path or the missing login.
-fn judge_status(url: &Url, status: u16, step: Step) -> Step {
-    let note = match status {
-        400 | 421 => {
-            let fix =
-                format!("If the browser gets the same error, add {} to the application's allowed hosts", url.host);
-            return step.warn(Cause::HttpError).with_status(Status::Unknown).with_fix(fix);
-        }
-        502 | 504 => "It is a proxy that gets no response from the service behind it",
-        500 | 503 => "The network works, but the application does not",
-        _ => return step,
-    };
-    let step = step.warn(Cause::HttpError).note(note).note("The request was HEAD /");
-    step.with_status(if url.has_path { Status::Unknown } else { Status::Failed })
-}
-
-/// Describes a redirect, and has it followed if it stays on the host. A container must not choose what else is probed.
-fn redirected(case: &Case<'_>, url: &Url, next: Url, step: Step) -> Step {
-    if next.to_string() == url.to_string() {
-        return step;
+/// Completes the `step` for a redirect, and has it followed if it stays on the host. A container must not choose what
+/// else is probed.
+fn redirected(case: &Case<'_>, url: &Url, next: &Url, step: Step) -> Step {
+    if next.host != url.host {
+        let fix =
+            format!("Set the application's base URL to {url}, or test the other with `trunkline explain '{next}'`");
+        return step.warn(Cause::HttpRedirect).with_status(Status::Unknown).with_fix(fix);
     }
 
-    let step = Step { summary: format!("{url} redirects to {next}"), ..step }.warn(Cause::HttpRedirect);
-    if next.host == url.host {
-        let fix = "If the browser rejects the certificate, trust its authority, or turn off the redirect";
-        let step = if next.is_https() { step.with_fix(fix) } else { Step { cause: None, status: Status::Ok, ..step } };
-        case.redirect.replace(Some((next, step.clone())));
-        return step;
-    }
-
-    let own = format!("the application's base URL to {url}");
-    if next.host == "localhost" || next.host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {
-        let step = step.with_status(Status::Failed).note("On another device, that address is the device itself");
-        return step.with_fix(format!("Set {own}, and restart it"));
-    }
-    step.with_status(Status::Unknown)
-        .with_fix(format!("Set {own}, or test the other with `trunkline explain '{next}'`"))
+    let fix = "If the browser rejects the certificate, trust its authority, or turn off the redirect";
+    let step = if next.is_https() { step.warn(Cause::HttpRedirect).with_fix(fix) } else { step };
+    case.redirect.replace(Some((Url { has_path: url.has_path, ..next.clone() }, step.clone())));
+    step
 }

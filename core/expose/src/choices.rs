@@ -6,7 +6,7 @@ use model::web::{UrlSettings, WebPort};
 use model::{Endpoint, PublishedPorts};
 use serde::{Deserialize, Serialize};
 
-use crate::{Container, Decision, Service};
+use crate::{Container, Decision, NameHistory, Service};
 
 /// The network that `trunkline setup` creates.
 pub const DEFAULT_NETWORK: &str = "lan";
@@ -36,6 +36,8 @@ pub struct Choices {
     pub is_pool_full: bool,
     /// The name that each service got when it was first exposed. Bookmarks depend on it.
     pub names: BTreeMap<String, String>,
+    /// What the LAN has said about each service's names.
+    pub history: BTreeMap<String, NameHistory>,
     /// The ports of the services that share another container's network. They stay theirs during an update.
     pub sidecars: BTreeMap<String, SidecarPorts>,
 }
@@ -72,6 +74,7 @@ impl Default for Choices {
             containers: BTreeMap::new(),
             is_pool_full: false,
             names: BTreeMap::new(),
+            history: BTreeMap::new(),
             sidecars: BTreeMap::new(),
         }
     }
@@ -126,7 +129,10 @@ impl Choices {
     }
 
     /// Returns the corrections for `container`. Flags override labels.
-    pub(crate) fn settings_of(&self, container: &Container) -> Result<UrlSettings, model::Error> {
+    ///
+    /// # Errors
+    /// Fails if a label is invalid, and no flag replaces it.
+    pub fn settings_of(&self, container: &Container) -> Result<UrlSettings, model::Error> {
         let flags = self.chosen.get(&container.key()).cloned().unwrap_or_default();
         match UrlSettings::of_labels(&container.labels) {
             Ok(labels) => Ok(flags.or(labels)),
@@ -178,9 +184,11 @@ impl Choices {
                 self.names.insert(key, name.clone());
             }
         }
-        if self.names.len() > MAX_NAMES {
+        if self.names.len().max(self.history.len()) > MAX_NAMES {
             let present: BTreeSet<String> = services.iter().map(|service| service.container.key()).collect();
-            self.names.retain(|key, _| present.contains(key));
+            let is_needed = |key: &String| present.contains(key) || key.starts_with(':');
+            self.names.retain(|key, _| is_needed(key));
+            self.history.retain(|key, _| is_needed(key));
         }
     }
 }

@@ -7,6 +7,9 @@ use model::{Labels, PortProtocol, PublishedPorts, Runtime, compose};
 /// The label with which a container opts out.
 pub(crate) const EXPOSE_LABEL: &str = "trunkline.expose";
 
+/// Replaces the label `trunkline.name` of a container whose image is unknown, and may therefore have set it.
+pub const UNVERIFIED_NAME_LABEL: &str = "trunkline.name?";
+
 /// The label that Swarm gives the containers of its tasks.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 

@@ -89,7 +89,7 @@ pub fn named_ports(services: &[Service], choices: &Choices, lan: &Lan) -> Vec<Na
     let mut named = Vec::new();
     for (name, &web) in &choices.ports {
         let refused_by = refusal(web, services, lan).map(|service| service.container.name.clone());
-        let mut target = Target::of_host_port(name, web);
+        let mut target = Target::of_host_port(name, &choices.available_name(&key(name), name, lan), web);
         if refused_by.is_some() {
             target.exposed.forwards.clear();
         }

@@ -9,6 +9,7 @@
 mod changes;
 mod choices;
 mod container;
+mod history;
 mod host_ports;
 mod names;
 mod plan;
@@ -20,7 +21,8 @@ pub mod view;
 
 pub use changes::{Change, Situation, changes};
 pub use choices::{Choices, DEFAULT_NETWORK, SidecarPorts};
-pub use container::{Container, Namespace};
+pub use container::{Container, Namespace, UNVERIFIED_NAME_LABEL};
+pub use history::NameHistory;
 pub use host_ports::{Listener, NamedPort, named_ports};
 pub use plan::{Decision, Lan, Service, Skip, plan};
 pub use ports::may_serve_web;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::web::{self, MAX_NAME_BYTES};
 
-use crate::{Choices, Container, Decision, Lan, Service, host_ports};
+use crate::{Choices, Container, Decision, Lan, Service, UNVERIFIED_NAME_LABEL, host_ports};
 
 /// The words that describe a service's role instead of its application, starting with the most likely main service.
 #[rustfmt::skip]
@@ -20,77 +20,140 @@ const FOLDER_WORDS: [&str; 10] =
 /// Names all `services` that have an endpoint or could get one.
 pub(crate) fn assign(services: &mut [Service], choices: &Choices, lan: &Lan) {
     let mut eligible: Vec<&Service> = services.iter().filter(|it| !matches!(it.decision, Decision::Skip(_))).collect();
-    eligible.sort_by_cached_key(|service| {
-        let container = &service.container;
-        (service.decision != Decision::Expose, container.pid.is_none(), !is_namesake(container), container.key())
-    });
+    eligible.sort_by_cached_key(|it| (precedence(it), !is_namesake(&it.container), it.container.key()));
 
-    let mut book = Book(choices.ports.keys().map(|name| (host_ports::key(name), name.clone())).collect());
-    for service in &eligible {
-        if let Some(name) = choices.chosen.get(&service.container.key()).and_then(|flags| flags.name.as_ref()) {
-            book.claim(&service.container, name);
-        }
+    let mut book = Book { names: BTreeMap::new(), eligible: &eligible, choices, lan };
+    book.restore();
+    for equals in eligible.chunk_by(|a, b| precedence(a) == precedence(b)) {
+        book.add(equals);
     }
-    for service in &eligible {
-        if let Some(name) = choices.settings_of(&service.container).unwrap_or_default().name {
-            book.claim(&service.container, &name);
-        }
+
+    let names: Vec<Vec<String>> = services.iter().map(|service| book.names_of(&service.container)).collect();
+    for (service, names) in services.iter_mut().zip(names) {
+        service.names = names;
     }
-    for service in &eligible {
-        if let Some(name) = choices.names.get(&service.container.key()) {
-            book.claim(&service.container, name);
+}
+
+/// Returns a key that is least for the services that choose their names first.
+fn precedence(service: &Service) -> (bool, bool) {
+    (service.decision != Decision::Expose, service.pid.is_none())
+}
+
+/// The names that have been given out so far.
+struct Book<'a> {
+    /// The name of each service, by its key. Replicas share both.
+    names: BTreeMap<String, String>,
+    eligible: &'a [&'a Service],
+    choices: &'a Choices,
+    lan: &'a Lan,
+}
+
+impl Book<'_> {
+    /// Gives out the names that flags set, and those of the services that have had one.
+    fn restore(&mut self) {
+        let Self { eligible, choices, .. } = *self;
+        for name in choices.ports.keys() {
+            self.claim(&host_ports::key(name), name);
         }
-    }
-    for service in &eligible {
-        let container = &service.container;
-        let numbered = (2..).map(|number| format!("{}-{number}", hostname(&container.key(), MAX_NAME_BYTES - 8)));
-        for name in guesses(container, &eligible).into_iter().chain(numbered) {
-            // Every exposed container also answers to its own name.
-            let is_others =
-                eligible.iter().any(|it| it.container.name == name && it.container.key() != container.key());
-            if !is_others
-                && !choices.reserves(&name, container)
-                && !lan.names.contains(&name)
-                && book.claim(container, &name)
-            {
-                break;
+        for key in eligible.iter().map(|service| service.container.key()) {
+            if let Some(name) = choices.chosen.get(&key).and_then(|flags| flags.name.as_ref()) {
+                self.claim(&key, name);
+            }
+        }
+
+        for Service { container, .. } in eligible.iter().filter(|it| has_had_name(&it.container.key(), choices)) {
+            let key = container.key();
+            let unverified = unverified_label(container).filter(|name| choices.holds(&key, name));
+            if let Some(name) = self.free_label(container).or(unverified) {
+                self.claim(&key, &name);
+            }
+            if let Some(name) = choices.names.get(&key) {
+                self.claim(&key, name);
             }
         }
     }
 
-    for service in services {
-        service.names = book.names_of(&service.container);
-    }
-}
-
-/// The name of each service, by its key. Replicas share both.
-struct Book(BTreeMap<String, String>);
-
-impl Book {
-    /// Gives the service of `container` a free `name`, unless it has one. Returns whether it has one now.
-    fn claim(&mut self, container: &Container, name: &str) -> bool {
-        if self.is_free(name) {
-            self.0.entry(container.key()).or_insert_with(|| name.to_owned());
+    /// Names those of `services` that have no name yet. A label that may be an image's comes after all guesses.
+    fn add(&mut self, services: &[&Service]) {
+        let mut containers: Vec<&Container> = services.iter().map(|service| &service.container).collect();
+        for container in &containers {
+            if let Some(name) = self.free_label(container) {
+                self.claim(&container.key(), &name);
+            }
         }
-        self.0.contains_key(&container.key())
+
+        containers.sort_by_key(|container| unverified_label(container).is_some());
+        for container in &containers {
+            let key = container.key();
+            let numbered = (2..).map(|number| format!("{}-{number}", hostname(&key, MAX_NAME_BYTES - 8)));
+            for name in unverified_label(container).into_iter().chain(guesses(container, self.eligible)).chain(numbered)
+            {
+                let is_others = containers.iter().any(|other| other.name == name && other.key() != key);
+                let is_reserved = self.choices.reserves(&name, container) || self.lan.names.contains(&name);
+                if !is_others && !is_reserved && !self.is_held_for_project(&name, &key) && self.claim(&key, &name) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Returns whether another Compose service than `key` has had `name`, even if its project is down.
+    fn is_held_for_project(&self, name: &str, key: &str) -> bool {
+        self.choices.history.iter().any(|(other, it)| other != key && other.contains('/') && it.held.contains(name))
+    }
+
+    /// Returns the name in the container's label, unless another service has it. A new service can inherit the label's
+    /// name from one that was removed, as when its project is renamed.
+    fn free_label(&self, container: &Container) -> Option<String> {
+        let Self { eligible, choices, lan, .. } = *self;
+        let name = choices.settings_of(container).ok()?.name?;
+        let key = container.key();
+        if choices.holds(&key, &name) {
+            return Some(name);
+        }
+
+        let has_it = |other: &&String| choices.names.get(*other) == Some(&name) || choices.holds(other, &name);
+        let mut owners = choices.names.keys().chain(choices.history.keys()).filter(has_it).filter(|it| **it != key);
+        let is_present = |other: &String| eligible.iter().any(|service| service.container.key() == *other);
+        let is_owned = owners.any(|owner| is_present(owner) || choices.names.contains_key(&key));
+        if is_owned || choices.reserves(&name, container) || lan.names.contains(&name) { None } else { Some(name) }
+    }
+
+    /// Gives the service `key` a free `name`, unless it has one. Returns whether it has one now.
+    fn claim(&mut self, key: &str, name: &str) -> bool {
+        let name = self.choices.available_name(key, name, self.lan);
+        if self.is_free(&name) {
+            self.names.entry(key.to_owned()).or_insert(name);
+        }
+        self.names.contains_key(key)
     }
 
     fn is_free(&self, name: &str) -> bool {
-        web::parse_name("name", name).is_ok() && self.0.values().all(|other| other != name)
+        web::parse_name("name", name).is_ok() && self.names.values().all(|other| other != name)
     }
 
     /// Returns the service's name. If that is short for its full one, as `immich` is for `immich-server`, both work.
     fn names_of(&self, container: &Container) -> Vec<String> {
-        let Some(name) = self.0.get(&container.key()) else { return Vec::new() };
+        let key = container.key();
+        let Some(name) = self.names.get(&key) else { return Vec::new() };
         let mut names = vec![name.clone()];
         if let Some((_, service)) = container.service() {
             let full = hostname(service, MAX_NAME_BYTES);
-            if without(&full, &ROLES) == *name && self.is_free(&full) {
+            let is_others = self.choices.is_taken(&key, &full) || self.is_held_for_project(&full, &key);
+            if without(&full, &ROLES) == *name && self.is_free(&full) && !is_others {
                 names.push(full);
             }
         }
         names
     }
+}
+
+fn has_had_name(key: &str, choices: &Choices) -> bool {
+    choices.names.contains_key(key) || choices.history.get(key).is_some_and(|history| !history.held.is_empty())
+}
+
+fn unverified_label(container: &Container) -> Option<String> {
+    web::parse_name("name", container.labels.get(UNVERIFIED_NAME_LABEL)?).ok()
 }
 
 /// Returns the names for `container`, best first.
@@ -157,7 +220,7 @@ fn without(name: &str, ignored: &[&str]) -> String {
 }
 
 /// Converts `name` to lowercase words with hyphens between them. Some web frameworks reject underscores.
-fn hostname(name: &str, max_bytes: usize) -> String {
+pub(crate) fn hostname(name: &str, max_bytes: usize) -> String {
     let words: Vec<&str> = name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let mut hostname = words.join("-").to_ascii_lowercase();
     hostname.truncate(max_bytes);

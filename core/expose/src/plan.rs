@@ -18,6 +18,8 @@ pub struct Lan {
     pub containers: BTreeSet<String>,
     /// The names of those containers and of the host, without `.local`.
     pub names: BTreeSet<String>,
+    /// The host's own name.
+    pub host: String,
     /// The network's ID, if it exists.
     pub network: Option<NetworkId>,
     /// The host's IPv4 addresses there.
@@ -106,9 +108,14 @@ pub enum Skip {
     /// It is an exception to `--all` or to its project.
     #[error("it was excluded with --undo")]
     Excluded,
-    /// A flag or a label names this port.
-    #[error("it does not publish TCP port {0} on the LAN")]
-    UnpublishedPort(u16),
+    /// A flag or a label names a port that is closed.
+    #[error("it does not publish TCP port {port} on the LAN")]
+    UnpublishedPort {
+        /// That port.
+        port: u16,
+        /// The first port of each range that it does publish.
+        published: Vec<u16>,
+    },
     /// One of its labels has this error.
     #[error("{0}")]
     InvalidLabel(String),
@@ -120,6 +127,11 @@ impl Skip {
         match self {
             Self::HostNetwork | Self::UnknownSidecar(_) => Some(format!("run `trunkline expose {name} --port PORT`")),
             Self::SwarmTask => Some("name its published port with `trunkline expose --name NAME --port PORT`".into()),
+            Self::NoPorts => Some("publish its web port with `ports` or `-p`, and recreate it".into()),
+            Self::UnpublishedPort { published, .. } if !published.is_empty() => {
+                let numbers: Vec<String> = published.iter().map(u16::to_string).collect();
+                Some(format!("choose one that it publishes: {}", numbers.join(", ")))
+            }
             _ => None,
         }
     }
@@ -199,7 +211,7 @@ fn choose_port(
         None if is_on_host => ports::guess(published, &[container]),
         // A container on another LAN network needs the label too, but publishes nothing on the host.
         _ if owner.published.is_empty() => return Err(Skip::NoPorts),
-        Some(port) => Some(ports::find(published, port).ok_or(Skip::UnpublishedPort(port))?),
+        Some(port) => Some(ports::find(published, port).ok_or_else(|| unpublished(port, published))?),
         None if owner.published.iter().all(|ports| !lan.reaches(ports)) => return Err(Skip::Private),
         None if published.is_empty() && owner.id == container.id => return Err(Skip::OnlySidecars),
         None if published.is_empty() => return Err(Skip::UnknownSidecar(owner.name.clone())),
@@ -211,9 +223,14 @@ fn choose_port(
     Ok(web.map(|web| ports::with_scheme(web, container, &settings)))
 }
 
+fn unpublished(port: u16, published: &[PublishedPorts]) -> Skip {
+    let tcp = published.iter().filter(|ports| ports.protocol == PortProtocol::Tcp);
+    Skip::UnpublishedPort { port, published: tcp.map(|ports| ports.endpoint).collect() }
+}
+
 fn is_fault(decision: &Decision, selection: Selection) -> bool {
     match decision {
-        Decision::Skip(Skip::UnpublishedPort(_) | Skip::PortTaken(_) | Skip::InvalidLabel(_)) => {
+        Decision::Skip(Skip::UnpublishedPort { .. } | Skip::PortTaken(_) | Skip::InvalidLabel(_)) => {
             selection != Selection::None
         }
         Decision::Skip(Skip::HostNetwork | Skip::NoPorts | Skip::Private | Skip::UnknownSidecar(_)) => {

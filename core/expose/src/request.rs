@@ -14,6 +14,9 @@ pub enum Error {
     /// A target matches nothing.
     #[error("container, service or project {0} not found; hint: list them with `trunkline expose --all --dry-run`")]
     NotFound(String),
+    /// A target matches nothing, but resembles the second name.
+    #[error("container, service or project {0} not found; hint: did you mean {1}?")]
+    Misspelled(String, String),
     /// A target or a flag cannot be used.
     #[error("{0}")]
     Invalid(String),
@@ -49,7 +52,9 @@ impl Choices {
             let key = self.resolve(target, &before, request.undo)?;
             concerned.extend(members(&key, &before).iter().map(|service| service.container.key()));
             if let Some((name, web)) = key.strip_prefix(':').and_then(|name| next.ports.remove_entry(name)) {
-                if !request.undo {
+                if request.undo {
+                    next.history.remove(&key);
+                } else {
                     let scheme = flags.port.is_none().then_some(web.scheme);
                     let earlier = UrlSettings { name: Some(name), port: Some(web.port), scheme };
                     concerned.insert(next.add_port(&flags.clone().or(earlier), &before, lan)?);
@@ -68,8 +73,8 @@ impl Choices {
     /// Returns the key for what the user typed. The narrowest meaning wins, so that nothing is exposed by accident.
     fn resolve(&self, target: &str, services: &[Service], may_be_gone: bool) -> Result<String, Error> {
         let name = target.strip_suffix(SUFFIX).unwrap_or(target);
-        if self.ports.contains_key(name) {
-            return Ok(host_ports::key(name));
+        if let Some(port) = self.ports.keys().find(|port| *port == name || self.holds(&host_ports::key(port), name)) {
+            return Ok(host_ports::key(port));
         }
         let project = format!("{}/", target.trim_end_matches('/'));
 
@@ -104,7 +109,7 @@ impl Choices {
 
         let keys = [exact, by_service, by_project, by_url, recorded].into_iter().find(|keys| !keys.is_empty());
         match &Vec::from_iter(keys.unwrap_or_default())[..] {
-            [] => Err(Error::NotFound(target.to_owned())),
+            [] => Err(not_found(name, services)),
             [key] => Ok(key.clone()),
             keys => Err(Error::Invalid(format!("{target} is ambiguous; hint: use {}", keys.join(" or ")))),
         }
@@ -117,6 +122,7 @@ impl Choices {
         }
         self.chosen.retain(|other, _| !is_covered(other));
         self.names.retain(|other, _| !is_covered(other));
+        self.history.retain(|other, _| !is_covered(other));
         self.excluded.retain(|other| !is_covered(other));
         self.excluded.insert(key.to_owned());
     }
@@ -143,7 +149,7 @@ impl Choices {
         let mut others = services.iter().filter(|it| it.decision == Decision::Expose && it.container.key() != key);
         if lan.names.contains(name)
             || (self.ports.contains_key(name) && key != host_ports::key(name))
-            || others.any(|it| it.names.contains(name) || it.container.name == *name)
+            || others.any(|it| it.names.contains(name) && (it.pid.is_some() || self.holds(&it.container.key(), name)))
         {
             return Err(Error::Invalid(format!("{name}{SUFFIX} is already in use; hint: choose another name")));
         }
@@ -156,6 +162,7 @@ impl Choices {
         let key = if has_flags && is_project(key) { only_service(key, &before)? } else { key.to_owned() };
         if let Some(name) = &flags.name {
             self.check_name(name, &key, &before, lan)?;
+            self.history.entry(key.clone()).or_default().taken.remove(name);
         }
 
         self.excluded.retain(|other| !covers(&key, other));
@@ -178,6 +185,18 @@ impl Choices {
             }
             _ => Err(Error::NotFound(key)),
         }
+    }
+}
+
+fn not_found(target: &str, services: &[Service]) -> Error {
+    let mut known = Vec::new();
+    for Service { container, names, .. } in services {
+        known.extend(names.iter().chain([&container.name]).map(String::as_str));
+        known.extend(container.service().into_iter().flat_map(|(project, service)| [project, service]));
+    }
+    match model::option::nearest(target, known.into_iter()).filter(|similar| *similar != target) {
+        Some(similar) => Error::Misspelled(target.to_owned(), similar.to_owned()),
+        None => Error::NotFound(target.to_owned()),
     }
 }
 

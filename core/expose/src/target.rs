@@ -41,12 +41,12 @@ impl Target {
         }
     }
 
-    pub(crate) fn of_host_port(name: &str, web: WebPort) -> Self {
+    pub(crate) fn of_host_port(name: &str, name_on_lan: &str, web: WebPort) -> Self {
         let forwards = forwards(&[host_ports::single(PortProtocol::Tcp, web.port)], Some(web));
         Self {
             exposed: ExposedTarget { service: host_ports::key(name), runtime: None, forwards },
             container: Container { name: Container::field(name), ..Container::default() },
-            aliases: Container::field(name).into_iter().collect(),
+            aliases: Container::field(name_on_lan).into_iter().collect(),
             options: options(Some(web)),
         }
     }

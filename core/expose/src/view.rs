@@ -57,6 +57,8 @@ pub struct ExposedService {
     pub state: ExposeState,
     /// Its name on the LAN, such as `jellyfin.local`.
     pub name: Option<String>,
+    /// The name that it would have if that had not been taken.
+    pub taken_name: Option<String>,
     /// Its URL, if it has a web port.
     pub url: Option<String>,
     /// The container's port to which the URL leads.

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::{Container, Endpoint, HostId, MacAddr, Name, Owner, Runtime, Timestamp};
+use model::{Container, Endpoint, ExposedTarget, HostId, MacAddr, Name, Owner, Runtime, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The label and value with which Compose marks the containers of `up`, as opposed to those of `run`.
@@ -50,7 +50,7 @@ impl PreviousAssignment {
 /// The container that held an assignment, or that asks for one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// `None` for `trunkline run`, for `trunkline expose` and for namespaces that were attached through the API.
+    /// `None` for `trunkline run`, for a port of the host and for namespaces that were attached through the API.
     pub runtime: Option<Runtime>,
     /// The container. Its name is set only if it stays the same when the container is recreated.
     pub container: Container,
@@ -60,6 +60,9 @@ pub struct Holder {
     pub ifname: String,
     /// See [`Endpoint::fingerprint`].
     pub fingerprint: u32,
+    /// Whether the address leads to the container from outside, through `trunkline expose`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_exposed: bool,
 }
 
 impl Holder {
@@ -78,12 +81,22 @@ impl Holder {
         let name = name.filter(|name| !is_generated(name.as_str())).cloned();
         let ifname = owner.map(|owner| owner.ifname.clone()).unwrap_or_default();
         let container = Container { name, hostname: None, ..container.clone() };
-        Self { runtime, container, host: None, ifname, fingerprint: 0 }
+        Self { runtime, container, host: None, ifname, fingerprint: 0, is_exposed: false }
+    }
+
+    /// Gives the holder of an exposed address the identity that its container has when its runtime attaches it.
+    #[must_use]
+    pub fn exposing(self, target: Option<&ExposedTarget>) -> Self {
+        match target {
+            Some(target) => Self { runtime: target.runtime, is_exposed: true, ..self },
+            None => self,
+        }
     }
 
     /// Describes the container of an existing endpoint.
     pub fn of(endpoint: &Endpoint) -> Self {
         let holder = Self::new(Some(&endpoint.name), endpoint.owner.as_ref(), &endpoint.aliases, &endpoint.container);
+        let holder = holder.exposing(endpoint.exposed.as_ref());
         Self { host: Some(endpoint.host.clone()), fingerprint: endpoint.fingerprint, ..holder }
     }
 
@@ -95,9 +108,11 @@ impl Holder {
             && (self.runtime, &a.name, &a.namespace, &a.group) == (other.runtime, &b.name, &b.namespace, &b.group)
     }
 
-    /// Like [`Self::is_same`], but follows a renamed container, and tells apart Docker's containers on different hosts.
+    /// Like [`Self::is_same`], but follows a renamed container, and tells apart namesakes on different hosts
+    /// if they are Docker's or exposed.
     pub fn is_same_container(&self, other: &Self) -> bool {
-        if self.runtime == Some(Runtime::Docker) && self.host != other.host {
+        let stays_on_host = self.runtime == Some(Runtime::Docker) || self.is_exposed || other.is_exposed;
+        if stays_on_host && self.host != other.host {
             return false;
         }
         let has_same_id = self.container.id.is_some() && self.container.id == other.container.id;

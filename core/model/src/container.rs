@@ -35,6 +35,11 @@ pub struct Container {
 }
 
 impl Container {
+    /// Returns the first 12 characters of its ID, as runtimes show it.
+    pub fn short_id(&self) -> Option<&str> {
+        self.id.as_ref()?.as_str().get(..12)
+    }
+
     /// Converts a runtime's value into a field. An unusable name is dropped, because it must not fail the attach.
     pub fn field(text: &str) -> Option<Name> {
         Name::new(NameKind::Endpoint, text).ok()

@@ -64,7 +64,7 @@ pub struct MdnsStatus {
 }
 
 /// Returns the names that `endpoint` asks for: its name label, Compose service, hostname, aliases and container name.
-/// A one-off container asks only for the last of these.
+/// A one-off container asks only for the last of these, and an exposed service only for its aliases.
 pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
     // Without its project, the container could share a name with another project's.
     if !endpoint.is_identified() {
@@ -87,7 +87,9 @@ pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
         wanted.extend(&container.hostname);
         wanted.extend(&aliases);
     }
-    wanted.extend(own_name);
+    if endpoint.exposed.is_none() {
+        wanted.extend(own_name);
+    }
 
     let mut names: Vec<MdnsName> = Vec::new();
     for name in wanted {

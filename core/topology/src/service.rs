@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use model::view::{EndpointView, Finding, NetworkView};
-use model::{EndpointId, PortProtocol, Subject};
+use model::{EndpointId, PortProtocol, Subject, mdns};
 use serde::{Deserialize, Serialize};
 
 use crate::{report, urls};
@@ -43,6 +43,14 @@ pub enum ServiceState {
     Unnamed,
     /// Its container is not running.
     Stopped,
+    /// Its container has ended with an error.
+    Exited,
+    /// Its container keeps exiting, and its runtime keeps starting it.
+    Restarting,
+    /// Its container is paused.
+    Paused,
+    /// Its health check fails.
+    Unhealthy,
     /// A finding names it.
     Problem,
 }
@@ -73,6 +81,11 @@ pub enum Audience {
 }
 
 impl Service {
+    /// Returns the name by which all views show and sort it: that in its URL, or else that of its container.
+    pub fn title(&self) -> &str {
+        self.lan_name.as_ref().and_then(|name| name.strip_suffix(mdns::SUFFIX)).unwrap_or(&self.name)
+    }
+
     /// Describes a container that has no endpoint.
     pub fn detached(name: String, state: ServiceState) -> Self {
         Self { name, endpoint: None, state, lan_name: None, url: None, address: None, open: Vec::new() }
@@ -111,11 +124,11 @@ pub(crate) fn with_findings(services: &[Service], findings: &[Finding]) -> Vec<S
     let of_containers = findings.iter().filter(|it| matches!(it.object, Subject::Endpoint | Subject::Container));
     let named: BTreeSet<&String> = of_containers.map(|finding| &finding.name).collect();
     for service in &mut services {
-        if named.contains(&service.name) {
+        if named.contains(&service.name) && service.state != ServiceState::Restarting {
             service.state = ServiceState::Problem;
         }
     }
-    services.sort_by(|a, b| a.name.cmp(&b.name));
+    services.sort_by(|a, b| (a.title(), &a.name).cmp(&(b.title(), &b.name)));
     services
 }
 
@@ -151,9 +164,18 @@ fn is_public_ipv6(address: IpAddr) -> bool {
 }
 
 fn list(ranges: &[(PortProtocol, RangeInclusive<u16>)]) -> String {
-    let sorted: BTreeSet<_> = ranges.iter().map(|(protocol, ports)| (*protocol, ports.start(), ports.end())).collect();
-    let mut entries = Vec::new();
+    let sorted: BTreeSet<_> =
+        ranges.iter().map(|(protocol, ports)| (*protocol, *ports.start(), *ports.end())).collect();
+    let mut distinct: Vec<(PortProtocol, u16, u16)> = Vec::new();
     for (protocol, first, last) in sorted {
+        match distinct.last_mut() {
+            Some((same, _, end)) if *same == protocol && first <= *end => *end = last.max(*end),
+            _ => distinct.push((protocol, first, last)),
+        }
+    }
+
+    let mut entries = Vec::new();
+    for (protocol, first, last) in distinct {
         let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
         entries.push(if protocol == PortProtocol::Tcp { numbers } else { format!("{numbers}/{protocol}") });
     }

@@ -26,13 +26,13 @@ pub(crate) fn is_local_docker(registry: &Registry, PreviousAssignment { holder, 
     holder.runtime == Some(Runtime::Docker) && holder.host.as_ref() == registry.this_host.as_ref().map(|(id, _)| id)
 }
 
-/// Returns the assignments of this host's Docker containers.
+/// Returns the assignments of the containers that Docker has attached on this host.
 pub(crate) fn docker_assignments<'a>(
     registry: &'a Registry,
     network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, &'a Holder)> + use<'a> {
     let all = choice::assignments(registry, network).map(|(old, _)| (old, &old.holder));
-    all.filter(move |(old, _)| is_local_docker(registry, old))
+    all.filter(move |(old, holder)| is_local_docker(registry, old) && !holder.is_exposed)
 }
 
 /// Returns the assignments that may belong to the container of `request`, the most likely one first.
@@ -42,8 +42,10 @@ pub(super) fn ranked<'a>(
     request: &EndpointRequest,
 ) -> Vec<&'a PreviousAssignment> {
     let candidates = &request.candidates;
-    let all: Vec<_> =
+    let mut all: Vec<_> =
         choice::assignments(registry, network).filter(|(old, _)| is_local_docker(registry, old)).collect();
+    // An exposed service's address is never given out as a guess.
+    all.retain(|(old, _)| !old.holder.is_exposed || is_candidate(candidates, &old.holder.container));
     let last_start = all.iter().filter(|(old, _)| !old.fixed).map(|(old, _)| old.created).max();
     let (mut own, mut others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(old, _)| candidates.is_empty() || is_candidate(candidates, &old.holder.container));

@@ -13,7 +13,7 @@ use crate::{Error, request};
 /// Looks up the container of `request` on `network`, and on earlier networks of the same name.
 pub(crate) fn look_up(registry: &Registry, network: &Network, request: &EndpointRequest) -> Previous {
     let holder = request.holder();
-    let mut found = if holder.runtime == Some(Runtime::Docker) {
+    let mut found = if holder.runtime == Some(Runtime::Docker) && !holder.is_exposed {
         docker_assignments::ranked(registry, network, request)
     } else {
         ranked(registry, network, &holder)
@@ -49,6 +49,8 @@ fn ranked<'a>(registry: &'a Registry, network: &Network, holder: &Holder) -> Vec
     let local_host = registry.this_host.as_ref().map(|(id, _)| id);
     let mut own: Vec<_> =
         choice::assignments(registry, network).filter(|(old, _)| old.holder.is_same(holder)).collect();
+    // Each host exposes its services by itself, so a namesake on another one is another service.
+    own.retain(|(old, _)| !(holder.is_exposed || old.holder.is_exposed) || old.holder.host.as_ref() == local_host);
     own.sort_by_key(|(old, recency)| {
         let is_same_container = old.holder.container.id.is_some() && old.holder.container.id == holder.container.id;
         let is_local = old.holder.host.as_ref() == local_host;

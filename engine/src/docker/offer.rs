@@ -183,6 +183,10 @@ fn prepare(
             managers.probe.ensure_addresses_unused(cx, network, &requested)?;
         }
         AddressRequest::In(subnet) => {
+            if let [only] = candidates {
+                let holder = ledger::Holder::new(None, container.owner.as_ref(), &[], only);
+                detach::hand_over_exposed(cx, managers, network, &holder)?;
+            }
             detach::detach_stale(cx, managers, endpoints_of(cx, candidates))?;
             container.previous = previous::look_up(&cx.registry.lock(), network, &container);
             if !candidates.is_empty() {

@@ -1,10 +1,10 @@
 //! Detaches endpoints. See [`crate::endpoints::teardown`] for the order in which resources are removed.
 
 use kernel::Netns;
-use ledger::{Input, Keep, Slot, Tenancy};
+use ledger::{Holder, Input, Keep, Slot, Tenancy};
 use model::request::Target;
 use model::view::EndpointView;
-use model::{Endpoint, EndpointId, Stage};
+use model::{Endpoint, EndpointId, Network, Stage};
 
 use crate::addresses::claims;
 use crate::context::Context;
@@ -15,9 +15,30 @@ use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
 use crate::records::intent::Intent;
 use crate::registry::FailedTeardown;
+use crate::registry::index::Key;
 use crate::registry::phase::Phase;
 use crate::views::objects;
 use crate::{Error, persist, system};
+
+/// Detaches the exposed endpoint of a container that its runtime is attaching to `network`, so that the container gets
+/// that endpoint's MAC address and lease.
+pub(crate) fn hand_over_exposed(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    holder: &Holder,
+) -> Result<(), Error> {
+    let Some(name) = holder.container.name.clone() else { return Ok(()) };
+    if holder.is_exposed || holder.runtime.is_none() {
+        return Ok(());
+    }
+
+    let is_own = |it: &&Endpoint| it.exposed.is_some() && it.network == network.id && holder.is_same(&Holder::of(it));
+    let exposed = cx.registry.lock().endpoints.with(Key::Identity(name)).find(is_own).cloned();
+    let Some(exposed) = exposed else { return Ok(()) };
+    managers.exposed.expect_joining(&exposed.container);
+    lock_and_detach(cx, managers, &exposed.id)
+}
 
 /// Detaches each of `endpoints` whose namespace no longer exists.
 pub(crate) fn detach_stale(cx: &Context, managers: &Managers, endpoints: Vec<Endpoint>) -> Result<(), Error> {

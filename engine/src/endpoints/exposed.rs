@@ -7,11 +7,12 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use expose::{Choices, Lan, Target};
 use ledger::{Holder, Input};
+use model::mdns::MdnsStatus;
 use model::view::EndpointView;
 use model::{Endpoint, EndpointId, ErrorCode, LinkName, Name, Network, NetworkId, mdns};
 use store::Txn;
 
-use crate::addresses::{claims, docker_assignments};
+use crate::addresses::{claims, docker_assignments, slots};
 use crate::context::Context;
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::detach;
@@ -99,6 +100,8 @@ impl<'a> Exposed<'a> {
     pub fn lan(self, network: &str) -> Lan {
         let parent = self.cx.registry.lock().networks.named(network).and_then(|network| network.parent.clone());
         let mut lan = Lan { addresses: self.host_addresses(parent.as_ref()), ..Lan::default() };
+        lan.host = self.cx.this_host.name.split('.').next().unwrap_or_default().to_owned();
+        lan.containers = self.managers.exposed.joining_containers();
         for name in [kernel::hostname(), self.cx.this_host.name.clone()] {
             lan.names.extend(name.split('.').next().map(str::to_ascii_lowercase));
         }
@@ -128,6 +131,19 @@ impl<'a> Exposed<'a> {
         let registry = self.cx.registry.lock();
         let exposed = registry.endpoints.values().filter(|endpoint| endpoint.exposed.is_some());
         exposed.filter(|endpoint| !registry.endpoints.is_changing(&endpoint.id)).cloned().collect()
+    }
+
+    /// Returns which names `endpoint` holds, and which belong to other machines.
+    pub fn name_status(self, endpoint: &Endpoint) -> Option<MdnsStatus> {
+        let mut status = self.managers.dns.mdns_status(&endpoint.id)?;
+        status.conflicts.retain(|(_, address)| !self.is_own_address(&endpoint.network, *address));
+        Some(status)
+    }
+
+    /// Returns whether one of this host's containers has `address` on the network `id`, or has just had it.
+    pub fn is_own_address(self, id: &NetworkId, address: IpAddr) -> bool {
+        let registry = self.cx.registry.lock();
+        registry.networks.get(id).is_some_and(|network| slots::find(&registry, network, address).is_some())
     }
 
     /// Returns the view of an endpoint, unless it has been detached.
@@ -195,11 +211,11 @@ impl<'a> Exposed<'a> {
     }
 }
 
-/// Returns the idle addresses of containers that no runtime attached, as claim keys.
+/// Returns the idle addresses of exposed services, as claim keys.
 fn former_holders(registry: &Registry) -> Vec<(String, Holder)> {
     let mut found = Vec::new();
     for slot in registry.ledger().slots().filter(|slot| slot.is_idle()) {
-        for tenancy in slot.tenancies().iter().filter(|tenancy| tenancy.assignment.holder.runtime.is_none()) {
+        for tenancy in slot.tenancies().iter().filter(|tenancy| tenancy.assignment.holder.is_exposed) {
             found.push((slot.place.key.clone(), tenancy.assignment.holder.clone()));
         }
     }

@@ -11,7 +11,7 @@ use crate::{
     parent, peers, ps, rm, run, setup, stats, status, stop, store, version,
 };
 
-/// Connect containers and processes to your LAN, to VLANs and to multi-host overlay networks
+/// Give containers their own addresses and names on your LAN, and connect them across hosts
 #[derive(Debug, Parser)]
 #[command(name = "trunkline", version, subcommand_required = true, arg_required_else_help = true)]
 pub(crate) struct Cli {
@@ -142,7 +142,7 @@ enum Command {
     /// marked as partial. Set `NO_COLOR` to turn off colors.
     #[command(alias = "info")]
     Status(status::Args),
-    /// Serve a live map of the cluster to your browser
+    /// Show your services and a live map in a browser
     ///
     /// The page is read-only. Without the viewer token, it shows only what any user of this host can list. With sudo,
     /// this command prints a URL that contains the token, and then runs as the user `nobody`. The packages
@@ -158,8 +158,9 @@ enum Command {
     /// Diagnose problems on this host or between hosts
     ///
     /// By default, this command compares the state of this host with the store, and then sends probes from running
-    /// containers: to the gateway, the host, the DNS servers and other hosts. It reports each problem with a code, and
-    /// lists what it could not test. To test one connection, use `trunkline explain`.
+    /// containers: to the gateway, the host, the DNS servers and other hosts. It also opens each service's URL. It
+    /// reports each problem with a code, and lists what it could not test. To test one connection, use `trunkline
+    /// explain`.
     Check(check::Args),
     /// Explain why a URL or a connection works or fails
     ///
@@ -171,8 +172,8 @@ enum Command {
     ///
     /// It accepts any container of Docker or Podman, including those that are stopped or on no Trunkline network.
     ///
-    /// The probe is a TCP connection without data, an empty UDP datagram or a ping. For a URL, a container also gets
-    /// the request `HEAD /` or the start of a TLS handshake. Nothing is changed.
+    /// The probe is a TCP connection without data, an empty UDP datagram or a ping. For a URL, the server also gets
+    /// a browser's request for `/`. Nothing is changed.
     ///
     /// For a broadcast or multicast address, it sends no probe. It checks the sender's route, the hosts that get a
     /// copy, the group's members and their network policies, so the result is at best inconclusive.

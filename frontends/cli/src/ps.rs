@@ -98,11 +98,11 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     if args.listing.is_table()
         && sandboxes.is_empty()
         && let Ok(endpoints) = session.daemon()?.send(&call::endpoints())
-        && endpoints.iter().any(|endpoint| endpoint.owner.is_some())
+        && endpoints.iter().any(|endpoint| endpoint.owner.is_some() || endpoint.exposed.is_some())
     {
         output::note(
             "This lists only the containers of `trunkline run`. For those of Docker, Podman and CNI, run \
-             `trunkline endpoint ls`.",
+             `trunkline status` or `trunkline endpoint ls`.",
         );
     }
     Ok(0)

@@ -65,6 +65,9 @@ fn serve(flags: &::web::Flags, session: &Session) -> Result<(), Error> {
             output::line("To see all details, enter the token from `sudo trunkline web token`.")?;
         }
     }
+    if let Some(advice) = server.remote_advice() {
+        output::line(&advice)?;
+    }
 
     // The readiness notification only matters under systemd.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

@@ -11,12 +11,13 @@ pub struct Flags {
         long,
         env = "TRUNKLINE_WEB_LISTEN",
         hide_env_values = true,
-        value_name = "IP:PORT",
+        value_name = "IP[:PORT]",
+        value_parser = listen_address,
         default_value_t = SocketAddr::from(([127, 0, 0, 1], api::WEB_PORT))
     )]
     pub listen: SocketAddr,
     /// DNS names under which browsers reach the server, separated by commas. IP addresses, `localhost` and this host's
-    /// name are always allowed
+    /// name, with or without `.local`, are always allowed
     #[arg(
         long,
         env = "TRUNKLINE_WEB_ALLOW_HOST",
@@ -45,6 +46,11 @@ impl Flags {
     pub(crate) fn is_loopback(&self) -> bool {
         self.listen.ip().to_canonical().is_loopback()
     }
+}
+
+fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let with_default_port = || text.parse().map(|address| SocketAddr::new(address, api::WEB_PORT));
+    text.parse().or_else(|_| with_default_port()).map_err(|_| "expected an IP address, as in 0.0.0.0 or 0.0.0.0:9680")
 }
 
 fn dns_name(text: &str) -> Result<String, &'static str> {

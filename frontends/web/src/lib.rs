@@ -58,7 +58,8 @@ impl Server {
         let address = listener.local_addr().map_err(failed)?;
 
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let names: Vec<String> = flags.allow_host.iter().cloned().chain([host_name]).collect();
+        let local_name = format!("{}.local", host_name.split('.').next().unwrap_or_default());
+        let names: Vec<String> = flags.allow_host.iter().cloned().chain([host_name, local_name]).collect();
         let identity = Identity::for_flags(flags, &names)?;
         let guard = Guard { is_loopback: flags.is_loopback(), is_tls: identity.is_some(), names };
         Ok(Self { listener, address, identity, guard, page })
@@ -73,6 +74,16 @@ impl Server {
             return format!("{scheme}://{name}:{}/", self.address.port());
         }
         format!("{scheme}://{}/", self.address)
+    }
+
+    /// Says how to open the page on another machine, unless [`Self::url`] is all that takes.
+    pub fn remote_advice(&self) -> Option<String> {
+        let port = self.address.port();
+        if self.guard.is_loopback {
+            return Some(format!("To open it on a phone or another machine, add `--listen 0.0.0.0:{port}`."));
+        }
+        let name = self.guard.names.last().filter(|_| self.address.ip().is_unspecified())?;
+        Some(format!("On another machine, you can also use this host's IP address or, if it runs Avahi, {name}."))
     }
 
     /// Returns the SHA-256 fingerprint of the certificate, or `None` if the server does not use TLS.

@@ -21,18 +21,18 @@ export class ApiError extends Error {
   }
 }
 
-/** Returns the token. Session storage limits it to this tab and this port, unlike a cookie. */
-export const getToken = () => sessionStorage.getItem(TOKEN_KEY);
+/** Returns the token. Local storage keeps it for a bookmark, and limits it to this port, unlike a cookie. */
+export const getToken = () => localStorage.getItem(TOKEN_KEY);
 
 /** Stores the token in `text`, which is a token or a link that contains one. Returns false if it is malformed. */
 export function setToken(text: string): boolean {
   const token = text.trim().replace(/^.*#token=/, "");
   const isValid = /^[\w-]+$/.test(token);
-  if (isValid) sessionStorage.setItem(TOKEN_KEY, token);
+  if (isValid) localStorage.setItem(TOKEN_KEY, token);
   return isValid;
 }
 
-export const clearToken = () => sessionStorage.removeItem(TOKEN_KEY);
+export const clearToken = () => localStorage.removeItem(TOKEN_KEY);
 
 async function send(path: string, timeoutMs: number, init: RequestInit): Promise<Response> {
   const headers = new Headers(init.headers);

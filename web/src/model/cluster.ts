@@ -1,6 +1,6 @@
 /** Joins the flat lists of a topology into objects that refer to each other. */
 
-import type { Endpoint, Finding, Host, Network, Topology } from "../api/topology";
+import type { Endpoint, Finding, Host, Network, Service, Topology } from "../api/topology";
 import { compareNames, withoutPrefixLength } from "./format";
 
 /** `unknown` means that the object's host did not respond. */
@@ -39,6 +39,8 @@ export interface EndpointItem extends Base {
   host: HostItem;
   network: NetworkItem;
   addresses: string[];
+  /** Only a standalone host lists its services. */
+  service: Service | undefined;
 }
 
 export type Item = HostItem | NetworkItem | EndpointItem;
@@ -89,12 +91,22 @@ function networkItem(data: Network, index: number): NetworkItem {
   return { kind: "network", id, name, slug: name, health, findings, data, index, vlan, segments: [], endpoints: [] };
 }
 
-function endpointItem(data: Endpoint, host: HostItem, network: NetworkItem): EndpointItem {
-  const { id, name, findings } = data;
-  const health = findings.length > 0 ? "warning" : isSilent(host.data) ? "unknown" : "ok";
+/** Returns the name in a service's URL, or else that of its container, as `trunkline status` does. */
+export const serviceTitle = ({ lan_name, name }: Service) => lan_name?.replace(/\.local$/, "") ?? name;
+
+/** Returns whether a service's runtime calls it faulty. */
+export const isFailing = ({ state }: Service) => ["restarting", "unhealthy", "exited"].includes(state);
+
+const isResting = (service?: Service) => service?.state === "stopped" || service?.state === "paused";
+
+function endpointItem(data: Endpoint, host: HostItem, network: NetworkItem, service?: Service): EndpointItem {
+  const { id, findings } = data;
+  const name = service ? serviceTitle(service) : data.name;
+  const isFaulty = findings.length > 0 || (service && isFailing(service));
+  const health = isFaulty ? "warning" : isSilent(host.data) || isResting(service) ? "unknown" : "ok";
   const addresses = data.addresses.map(withoutPrefixLength);
-  const slug = `${name}.${network.name}`;
-  return { kind: "endpoint", id, name, slug, health, findings, data, host, network, addresses };
+  const slug = `${data.name}.${network.name}`;
+  return { kind: "endpoint", id, name, slug, health, findings, data, host, network, addresses, service };
 }
 
 /** Replaces ambiguous slugs with short IDs. */
@@ -139,10 +151,12 @@ export function joinTopology(topology: Topology, previous?: Cluster | null): Clu
     }
   }
   const endpoints: EndpointItem[] = [];
-  for (const data of byName(topology.endpoints)) {
+  const positions = new Map(topology.services.map(({ endpoint }, index) => [endpoint, index]));
+  const position = ({ id }: Endpoint) => positions.get(id) ?? topology.services.length;
+  for (const data of byName(topology.endpoints).sort((a, b) => position(a) - position(b))) {
     const [host, network] = [byId.get(data.host), byId.get(data.network)];
     if (host?.kind !== "host" || network?.kind !== "network") continue;
-    const item = endpointItem(data, host, network);
+    const item = endpointItem(data, host, network, topology.services[position(data)]);
     for (const list of [endpoints, host.endpoints, network.endpoints]) list.push(item);
     segmentOf(host, network).endpoints.push(item);
     byId.set(item.id, item);
@@ -168,6 +182,9 @@ export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): It
 export function healthLabel(item: Item): string {
   if (item.kind === "host" && item.data.state === "stopped") return "Shut down";
   if (item.kind === "host" && isSilent(item.data)) return item.data.state === "failed" ? "Down" : "Not responding";
+  if (item.kind === "endpoint" && item.service && (isFailing(item.service) || isResting(item.service))) {
+    return item.service.state.replace(/^./, (letter) => letter.toUpperCase());
+  }
   return { ok: "OK", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
 }
 

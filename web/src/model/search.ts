@@ -14,6 +14,7 @@ function fields(item: Item): { own: (string | null)[]; context: (string | null)[
       return {
         own: [
           item.name,
+          item.data.name,
           ...item.addresses,
           ...item.data.floating_ips,
           ...item.data.aliases,

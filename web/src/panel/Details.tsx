@@ -218,12 +218,13 @@ function formatPorts({ address, host, endpoint, count, protocol }: Endpoint["pub
 
 function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {
   const { data, host, network } = endpoint;
-  const siblings = host.endpoints.filter((other) => other.name === endpoint.name && other !== endpoint);
+  const siblings = host.endpoints.filter((other) => other.data.name === data.name && other !== endpoint);
   return (
     <>
       <Facts
         facts={{
           URL: data.urls.map((url) => <Url key={url} url={url} />),
+          Container: data.name !== endpoint.name && <Copyable text={data.name} />,
           "LAN name": copyable(data.mdns_names),
           "IP address": copyable(endpoint.addresses),
           "Floating IP": copyable(data.floating_ips),

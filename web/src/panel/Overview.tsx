@@ -1,6 +1,6 @@
 /** The side panel while nothing is selected: the cluster's health, traffic and events. */
 
-import { type Cluster, type Health, isSilent } from "../model/cluster";
+import { type Cluster, type Health, isFailing, isSilent } from "../model/cluster";
 import { count, plural } from "../model/format";
 import { traffic, useLive } from "../state/live";
 import { HealthIcon } from "../ui/Health";
@@ -15,6 +15,8 @@ export function useVerdict({ problems, hosts, topology }: Cluster): { health: He
   const health = hosts.some((host) => host.health === "down") ? "down" : "warning";
   if (problems.length > 0) return { health, title: plural(problems.length, "problem") };
   if (topology.store.state.state !== "reachable") return { health, title: "The store is unavailable" };
+  const failing = topology.services.filter(isFailing).length;
+  if (failing > 0) return { health, title: plural(failing, "failing service") };
   const isLimited = topology.redacted && hosts.length > 1;
   return { health: "ok", title: isLimited ? "No problems on this host" : "No problems found" };
 }

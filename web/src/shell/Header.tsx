@@ -1,6 +1,7 @@
 /** The top bar, with the navigation. On a phone, the navigation moves to the bottom of the screen. */
 
-import { Globe, Grid3x3, Keyboard, List, Lock, Moon, Network, Route, Search, Sun } from "lucide-react";
+import { Globe, Grid3x3, Keyboard, List, Lock, LogOut, Moon, Network, Route, Search, Sun } from "lucide-react";
+import { clearToken } from "../api/client";
 import type { Cluster } from "../model/cluster";
 import { showDialog, toggleTheme, useDisplay } from "../state/display";
 import { useLive } from "../state/live";
@@ -38,6 +39,12 @@ function Connection() {
   );
 }
 
+/** Reloading also discards everything that the token has revealed. */
+function signOut() {
+  clearToken();
+  location.reload();
+}
+
 export function Header({ cluster }: { cluster: Cluster | null }) {
   const isDark = useDisplay((display) => display.theme === "dark");
   return (
@@ -64,6 +71,7 @@ export function Header({ cluster }: { cluster: Cluster | null }) {
             <span className="help-button">
               <IconButton icon={Keyboard} label="Keyboard shortcuts" onClick={() => showDialog("help")} />
             </span>
+            {!cluster.topology.redacted && <IconButton icon={LogOut} label="Sign out" onClick={signOut} />}
           </>
         )}
         <IconButton icon={isDark ? Sun : Moon} label={isDark ? "Light theme" : "Dark theme"} onClick={toggleTheme} />

@@ -47,7 +47,7 @@ export function Unlock() {
   };
   return (
     <Empty icon={Lock} title="Enter the access token">
-      <p>Run this command on the host that serves this page. The token is kept until you close the tab.</p>
+      <p>Run this command on the host that serves this page. This browser keeps the token until you sign out.</p>
       <form className="unlock-form" onSubmit={submit}>
         <label className="field">
           <span>Token</span>

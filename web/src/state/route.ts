@@ -4,6 +4,7 @@ import { create } from "zustand";
 import { setToken } from "../api/client";
 import type { Cluster, Item } from "../model/cluster";
 import { narrowScreen } from "./display";
+import { useLive } from "./live";
 
 const VIEWS = ["services", "map", "list", "addresses"] as const;
 const KINDS = ["host", "network", "endpoint"] as const;
@@ -78,7 +79,12 @@ export const selecting = (item: Item): Partial<Route> => ({ panel: { kind: item.
 
 export const select = (item: Item) => navigate(selecting(item));
 
-export const openExplain = (from = "", to = "") => navigate({ view: "map", panel: { kind: "explain", from, to } });
+/** Opens the panel beside the map, on which it draws the path, or beside the services if those are shown. */
+export function openExplain(from = "", to = "") {
+  const hasServices = !!useLive.getState().cluster?.topology.services.length;
+  const showsServices = hasServices && (useRoute.getState().view ?? "services") === "services";
+  navigate({ view: showsServices ? "services" : "map", panel: { kind: "explain", from, to } });
+}
 
 /** Follows the URL. A token in it is stored and removed from the address bar, and then `onToken` is called. */
 export function startRouting(onToken: () => void) {

@@ -4,7 +4,7 @@ import { Search, SearchX } from "lucide-react";
 import { useMemo, useState } from "react";
 import type { Service } from "../api/topology";
 import { parseAddress } from "../model/addresses";
-import type { Cluster, Health, Item } from "../model/cluster";
+import { type Cluster, type Health, type Item, serviceTitle } from "../model/cluster";
 import { Empty } from "../ui/Controls";
 import { HealthBadge } from "../ui/Health";
 import { ItemLink } from "../ui/Item";
@@ -16,6 +16,10 @@ type Row = Service & { item: Item | undefined };
 const STATES: Record<Service["state"], { health: Health; label: string }> = {
   running: { health: "ok", label: "Running" },
   stopped: { health: "unknown", label: "Stopped" },
+  paused: { health: "unknown", label: "Paused" },
+  exited: { health: "warning", label: "Exited" },
+  restarting: { health: "warning", label: "Restarting" },
+  unhealthy: { health: "warning", label: "Unhealthy" },
   not_ready: { health: "warning", label: "Not ready" },
   unnamed: { health: "warning", label: "No name" },
   problem: { health: "down", label: "Problem" },
@@ -39,13 +43,13 @@ function OpenPorts({ open }: Row) {
 const COLUMNS: Column<Row>[] = [
   {
     title: "Service",
-    cell: ({ item, name }) => (item ? <ItemLink item={item} /> : name),
-    order: ({ name }) => name,
+    cell: (row) => (row.item ? <ItemLink item={row.item} /> : serviceTitle(row)),
+    order: serviceTitle,
     className: "name",
   },
   {
     title: "URL",
-    cell: ({ item, url, lan_name }) => (item && url ? <Url url={url} /> : (url ?? lan_name)),
+    cell: ({ open, url, lan_name }) => (open.length > 0 && url ? <Url url={url} /> : (url ?? lan_name)),
     order: ({ url, lan_name }) => lan_name ?? url ?? "",
     className: "service-url",
   },

@@ -97,7 +97,7 @@ export function generateServer(serviceCount: number): Topology {
   const topology = { ...generateTopology(1, 0), clustered: false };
   for (let index = 1; index < serviceCount; index++) {
     const name = `${SERVICES[index % SERVICES.length]}-${index}`;
-    const { id, addresses } = attach(topology, name, topology.hosts[0]!, topology.networks[1]!);
+    const { id, addresses } = attach(topology, `home-${name}`, topology.hosts[0]!, topology.networks[1]!);
     const place = { lan_name: `${name}.local`, url: `http://${name}.local`, address: addresses[0]!.split("/")[0]! };
     topology.services.push({ ...place, name, endpoint: id, state: "running", open: [{ to: "lan", ports: "80, 81" }] });
   }

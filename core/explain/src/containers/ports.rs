@@ -26,6 +26,10 @@ impl Closed {
     pub(crate) fn in_container(&self, case: &Case<'_>, side: &Side<'_>, step: Step) -> Step {
         let Self { protocol, port, .. } = *self;
         let name = &side.name;
+        if let Some(fix) = lan::ports::reversed(case, side, self) {
+            return step.with_fix(fix);
+        }
+
         let verb = if self.is_forwarded { "Publish" } else { "Connect to" };
         let other_port = |ports: &[u16], reason: &str| {
             format!("{verb} port {} instead, {reason}, or make the service listen on port {port}", either(ports))

@@ -78,7 +78,7 @@ impl<'a> Exposed<'a> {
                 step.evidence.push(format!("{} leads to {old}, so the rules for that port apply", self.asked));
             }
             (None, Some(url)) => {
-                tested.steps.extend(web::ask(case, &self.side, (&self.host, old), forward.service_port, url));
+                tested.steps.push(web::ask(case, &self.side, (&self.host, old), forward.service_port, url));
             }
             _ => {}
         }

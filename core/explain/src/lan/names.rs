@@ -84,6 +84,28 @@ fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
     result
 }
 
+/// Returns the LAN's `answer` with the `addresses` of `name` if the programs on `host` get it too, or else why not.
+pub(crate) fn on_host(case: &Case<'_>, host: &Site, name: &str, addresses: &[IpAddr], answer: Step) -> Step {
+    let fail = |cause, problem: &str| {
+        let summary = format!("Programs on {} {problem}", case.name(host));
+        Step::failed(StepKind::Dns, cause, case.place(host), summary).note(answer.summary.clone())
+    };
+    let fix =
+        format!("Install an mDNS client, such as libnss-mdns, or use the address {}", step::list(addresses.first()));
+
+    match case.act(host, Action::SystemLookup(name.to_owned())) {
+        Some(Answer::Addresses(own)) if own.iter().any(|address| addresses.contains(address)) => answer,
+        Some(Answer::Addresses(own)) if own.is_empty() => {
+            fail(Cause::DnsNameNotFound, &format!("cannot resolve {name}")).with_fix(fix)
+        }
+        Some(Answer::Addresses(own)) => fail(Cause::DnsWrongAddress, &format!("resolve {name} to {}", step::list(own)))
+            .with_fix("Remove that entry from /etc/hosts, or from the host's DNS server"),
+        _ => fail(Cause::NotInspected, &format!("may be unable to resolve {name}"))
+            .with_status(Status::Unknown)
+            .with_fix(fix),
+    }
+}
+
 /// Reports a `source` that the `answer` with `addresses` does not reach.
 pub(crate) fn not_received(source: &Side<'_>, addresses: &[IpAddr], answer: Step) -> Step {
     let summary = format!("{} is not on the LAN, so multicast DNS does not reach it", source.name);
@@ -97,6 +119,10 @@ pub(super) fn holds(endpoint: &EndpointView, label: &str) -> bool {
 
 /// Returns whether `label` is one of the endpoint's names, whether or not it is announced.
 pub(super) fn asks_for(endpoint: &EndpointView, label: &str) -> bool {
+    if endpoint.exposed.is_some() {
+        return endpoint.aliases.iter().any(|alias| alias == label);
+    }
+
     let labeled = endpoint.labels.get(web::NAME_LABEL).map(String::as_str);
     let hostname = endpoint.container.hostname.as_ref().map(model::Name::as_str);
     let mut names = endpoint.aliases.iter().chain([&endpoint.name]).map(String::as_str).chain(hostname).chain(labeled);
@@ -125,7 +151,7 @@ fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> 
     let has_answered = |endpoint: &&EndpointView| endpoint.ips().any(|own| addresses.contains(&own));
     let holder = super::endpoints(case).find(has_answered);
     let owner = match holder {
-        Some(endpoint) => format!("container {}", endpoint.name),
+        Some(endpoint) => describe(case, endpoint),
         None => format!("the device at {}", addresses.first()?),
     };
     let taken = |loser: &str| {
@@ -163,10 +189,18 @@ fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> 
     Some(taken(&stopped.container.name).with_status(Status::Warning).note(reason).with_fix(fix))
 }
 
+/// Names a container, with its host if that is another, because it often has a namesake here.
+fn describe(case: &Case<'_>, endpoint: &EndpointView) -> String {
+    if endpoint.host == case.inventory.this {
+        return format!("container {}", endpoint.name);
+    }
+    format!("container {} on {}", endpoint.name, case.name(&Site::host(&endpoint.host)))
+}
+
 /// Describes the owner of `address`, unless it shares the name `label` with its `holder` as a replica.
 fn rival(case: &Case<'_>, label: &str, holder: &EndpointView, address: IpAddr) -> Option<String> {
     if let Some(other) = super::endpoints(case).find(|endpoint| endpoint.ips().any(|own| own == address)) {
-        return if asks_for(other, label) { None } else { Some(format!("container {}", other.name)) };
+        return if asks_for(other, label) { None } else { Some(describe(case, other)) };
     }
 
     // A responder in the container can know more IPv6 addresses than the records do.

@@ -67,6 +67,18 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     Some(step.with_fix(fix_for_url(case, leg.to, &closed).unwrap_or(publish)))
 }
 
+/// Returns the fix for a mapping that leads from the port on which the container listens to the `closed` one. On its
+/// own address, neither number works then.
+pub(crate) fn reversed(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<String> {
+    let map = PortMap::new(&super::endpoint_at(case, side, closed.address)?.published);
+    let target = |port| map.target(closed.protocol, port);
+    let are_all_diverted = closed.open.iter().all(|port| !closed.open.contains(&target(*port)));
+    let mut diverted = closed.open.iter().copied().filter(|port| target(*port) != *port);
+    let open = diverted.find(|port| are_all_diverted || target(*port) == closed.port)?;
+    let other = target(open);
+    Some(format!("Replace \"{open}:{other}\" with \"{other}:{open}\" in the ports of {}, and recreate it", side.name))
+}
+
 /// Returns `url` with a port that leads to one of the `open` ones.
 fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> {
     let map = PortMap::new(&endpoint.published);

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod changes;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +62,12 @@ impl Server {
     }
 
     fn lan() -> Lan {
-        Lan { names: ["nas".to_owned()].into(), addresses: [[192, 168, 1, 10].into()].into(), ..Lan::default() }
+        Lan {
+            host: "nas".into(),
+            names: ["nas".to_owned()].into(),
+            addresses: [[192, 168, 1, 10].into()].into(),
+            ..Lan::default()
+        }
     }
 
     /// Applies the arguments of `trunkline expose`.
@@ -237,6 +243,8 @@ fn invalid_requests_say_why() {
     server.run("a").unwrap();
     for (arguments, part) in [
         ("nothing", "not found"),
+        ("dosc", "did you mean docs?"),
+        ("a --port=81", "that it publishes: 80"),
         ("web", "use a/web or b/web"),
         ("tool", "127.0.0.1"),
         ("a --port=81", "does not publish TCP port 81"),

@@ -35,7 +35,7 @@ static HOST_IDS: LazyLock<Vec<HostId>> = LazyLock::new(|| (0..4).map(|n| HostId:
 pub(crate) fn holder(host: usize, name: &str, runtime: Runtime) -> Holder {
     let container = model::Container { name: model::Container::field(name), ..model::Container::default() };
     let host = Some(HOST_IDS[host].clone());
-    Holder { runtime: Some(runtime), container, host, ifname: String::new(), fingerprint: 0 }
+    Holder { runtime: Some(runtime), container, host, ifname: String::new(), fingerprint: 0, is_exposed: false }
 }
 
 pub(crate) fn stop(holder: Holder, address: usize, keep: Keep, now: Timestamp) -> Box<Stop> {

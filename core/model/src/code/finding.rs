@@ -16,6 +16,7 @@ const ATTACHMENT: &[FindingCode] = &[
     FindingCode::UpdateIncomplete,
     FindingCode::NetworkUnsupported,
     FindingCode::AddressConflict,
+    FindingCode::AddressOutsideLan,
     FindingCode::DhcpSubnetChanged,
     FindingCode::EndpointNotReady,
     FindingCode::InterfaceMissing,
@@ -62,6 +63,10 @@ finding_codes! {
         MacAddressFiltered = "mac_address_filtered",
             "The gateway responds to the host's MAC address, but not to the MAC addresses of containers.",
             "Allow multiple MAC addresses on the switch port or virtual NIC, or use the ipvlan driver.",
+            caused_by: [PARENT];
+        AddressOutsideLan = "address_outside_lan",
+            "A container's static address is not in the LAN's subnet, as after a change of the router.",
+            "Remove or correct the address, and recreate the container.",
             caused_by: [PARENT];
         GatewayUnreachable = "gateway_unreachable",
             "The network's gateway does not respond.",
@@ -172,6 +177,10 @@ finding_codes! {
             "A service does not accept connections from the LAN on the port of its URL, or on another published port.",
             "Follow the hint. The program must listen on all addresses, and on the port that the mapping leads to.",
             caused_by: [PARENT, ATTACHMENT, &[Self::GatewayUnreachable, Self::SidecarStranded]];
+        PageFailed = "page_failed",
+            "A service accepts connections, but a browser gets an error at its URL.",
+            "Follow the hint. Many applications accept only the names in their own settings.",
+            severity: Warning;
         ContainerNotReady = "container_not_ready",
             "A container is still starting, is unhealthy or keeps exiting, or a manual start has failed.",
             "Read the container's log, or the error in the message.",

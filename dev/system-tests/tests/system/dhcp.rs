@@ -1,7 +1,7 @@
 //! DHCP client tests against dnsmasq, Kea, ISC dhcpd and BusyBox udhcpd.
 
 use serde_json::{Value, json};
-use testkit::{DhcpServer, Host, Port, Switch, until};
+use testkit::{DhcpServer, Host, Port, Switch, until, wait_for};
 
 use crate::fixtures::host::{TestHost, ip, ping, ping_both};
 
@@ -96,6 +96,7 @@ fn running_container_follows_a_new_router() {
     let fixture = TestHost::start(&host);
     fixture.ok(&format!("network create {NETWORK}"));
     let web = fixture.attach("lan", "");
+    fixture.ok("run -d --net lan --ip 192.168.1.53 --name fixed sleep 600");
 
     drop(server);
     ip(&router, "address flush dev eth0");
@@ -103,6 +104,11 @@ fn running_container_follows_a_new_router() {
     let _server = DhcpServer::dnsmasq(&router, "192.168.178.100,192.168.178.100,24h", &["--no-ping"]).unwrap();
     until!(ip(&web, "route").contains("default via 192.168.178.1"));
     ping(&web, "192.168.178.1");
+
+    let report =
+        wait_for("the finding", || Some(fixture.cli("check").stdout).filter(|it| it.contains("address_outside_lan")));
+    assert!(!report.contains("gateway"), "{report}");
+    fixture.ok("rm -f fixed");
     until!(fixture.cli("check").success());
 }
 

@@ -156,6 +156,7 @@ pub(super) fn prepare(
         }
     }
 
+    detach::hand_over_exposed(cx, managers, &network, &workload.request.holder())?;
     teardown::finish_failed(cx, managers, &network, workload.request.holder().container.name.as_ref())?;
     failover::release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
     recall::recall_addresses(cx, &network, &workload.addresses())?;

@@ -10,7 +10,7 @@ use model::{Endpoint, EndpointId, FindingCode, Name, Network};
 use crate::context::Context;
 use crate::findings;
 use crate::managers::dns::{DnsManager, is_internal, names};
-use crate::registry::{Registry, trust};
+use crate::registry::{Registry, in_use, trust};
 
 /// The prefix length of the subnets in which SLAAC works (RFC 4291 section 2.5.1).
 const SLAAC_PREFIX_LEN: u8 = 64;
@@ -75,6 +75,11 @@ impl DnsManager {
         if previous.map(|previous| previous.held).unwrap_or_default() != held {
             registry.endpoints.republish(&endpoint.id);
         }
+    }
+
+    /// Returns the DNS server's latest report on an endpoint.
+    pub(crate) fn mdns_status(&self, id: &EndpointId) -> Option<MdnsStatus> {
+        self.mdns.lock().get(id).cloned()
     }
 
     /// Returns the `.local` names that an endpoint holds.
@@ -144,21 +149,29 @@ fn conflict_with_host(cx: &Context, endpoint: &Endpoint, status: &MdnsStatus) ->
 }
 
 fn name_is_taken(endpoint: &Endpoint, label: &str, holder: &str) -> String {
-    let means = match endpoint.exposed {
-        Some(_) => format!("`trunkline expose {} --name {label}-2`", endpoint.display_name()),
-        None => "a hostname, a network alias or another service name".to_owned(),
-    };
+    if endpoint.exposed.is_some() {
+        return format!(
+            "{label}{SUFFIX} was given to this service, but now leads to {holder}; hint: rename that one, or give up \
+             the name with `trunkline expose {} --name {label}-2`",
+            endpoint.display_name()
+        );
+    }
     format!(
         "{label}{SUFFIX} belongs to {holder}, so this container does not have that name; hint: give it a name of its \
-         own with {means}"
+         own with a hostname, a network alias or another service name"
     )
 }
 
-/// Returns the name of the container that has `address` on the network of `neighbor`.
+/// Returns the name of the container that has `address` on the network of `neighbor`, and any other host's.
 fn container_at(registry: &Registry, neighbor: &Endpoint, address: IpAddr) -> Option<String> {
     let mut neighbors = names::ready_endpoints(registry).filter(|other| other.network == neighbor.network);
     let network = registry.networks.get(&neighbor.network)?;
-    neighbors.find(|other| other.ips(network).contains(&address)).map(Endpoint::display_name)
+    let found = neighbors.find(|other| other.ips(network).contains(&address))?;
+    if found.host == neighbor.host {
+        return Some(found.display_name());
+    }
+    let host = in_use::host_name(registry, &found.host).unwrap_or_else(|| "another host".into());
+    Some(format!("{} on {host}", found.display_name()))
 }
 
 /// Returns whether the endpoint holds a hostname or an alias. Its container's name does not count, because it has that

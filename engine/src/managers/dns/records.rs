@@ -89,7 +89,7 @@ impl DnsManager {
     }
 }
 
-/// Returns an endpoint's aliases, followed by its container's hostname and the name of its Nomad task group.
+/// Returns an endpoint's aliases, followed by its container's hostname and short ID, and the name of its Nomad task group.
 fn aliases(cx: &Context, endpoint: &Endpoint) -> Vec<String> {
     let mut aliases: Vec<String> = endpoint.aliases.iter().map(Name::to_string).collect();
     if let Some(hostname) = &endpoint.container.hostname
@@ -105,6 +105,13 @@ fn aliases(cx: &Context, endpoint: &Endpoint) -> Vec<String> {
         aliases.push(hostname.to_string());
     }
 
+    // Docker resolves the short ID, which is also the default hostname. Podman passes it as an alias.
+    if endpoint.is_docker()
+        && !aliases.is_empty()
+        && let Some(id) = endpoint.container.short_id()
+    {
+        aliases.push(id.to_owned());
+    }
     if let Some(group) = group_name(&endpoint.container) {
         aliases.push(group);
     }

@@ -5,9 +5,12 @@
 
 mod layout;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
 use kernel::{KernelEvent, Netns, SandboxPath, flows};
 use model::view::Finding;
-use model::{Attachment, Endpoint, FindingCode, Network, Subject};
+use model::{Attachment, Container, Endpoint, FindingCode, Network, Subject};
 use parking_lot::Mutex;
 use plan::exposed::{HOST_LINK, TAG};
 use plan::nft::exposed::{self as tables, ExposedRules};
@@ -22,10 +25,15 @@ use crate::nftables::Owner;
 use crate::registry::change::Change;
 use crate::{Error, findings};
 
+/// How long a runtime may take from asking for a container's address to attaching it.
+const JOIN_TIME: Duration = Duration::from_secs(5);
+
 #[derive(Default)]
 pub(crate) struct ExposedManager {
     /// Held while the kernel is read and changed. Taken before the registry lock.
     state: Mutex<State>,
+    /// When each container's runtime took over its address, by the container's ID.
+    joining: Mutex<BTreeMap<String, Instant>>,
 }
 
 #[derive(Default)]
@@ -62,6 +70,20 @@ impl ExposedManager {
             self.refresh(cx);
         }
         result
+    }
+
+    /// Keeps `container` from being exposed again while its runtime attaches it.
+    pub(crate) fn expect_joining(&self, container: &Container) {
+        if let Some(id) = &container.id {
+            self.joining.lock().insert(id.to_string(), Instant::now());
+        }
+    }
+
+    /// Returns the IDs of the containers that were just passed to [`Self::expect_joining`].
+    pub(crate) fn joining_containers(&self) -> BTreeSet<String> {
+        let mut joining = self.joining.lock();
+        joining.retain(|_, since| since.elapsed() < JOIN_TIME);
+        joining.keys().cloned().collect()
     }
 
     /// Makes the namespace and the host match the exposed endpoints.

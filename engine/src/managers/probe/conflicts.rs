@@ -226,7 +226,7 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network, is_used: bool) -> O
                 "recreate the network with --ipam-driver trunkline --subnet {own}, and with any gateway and IP range \
                  inside that subnet"
             );
-            (format!("this host's subnet is {own}"), hint)
+            (format!("the network's addresses are outside the LAN: this host's subnet is {own}"), hint)
         }
         (Some(_), Some(router)) if router != gateway => {
             let hint = if runtime_networks::uses_docker_ipam(network) {

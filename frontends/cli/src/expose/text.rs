@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use expose::view::{ExposeReport, ExposeRequest, ExposeState, ExposedService};
 use model::PortProtocol;
+use model::web::Scheme;
 
 use crate::error::Error;
 use crate::output;
@@ -46,6 +47,11 @@ pub(super) fn print_exposed(report: &ExposeReport, request: &ExposeRequest) -> R
     print_rows(&rows)?;
     output::line("")?;
 
+    for service in chosen(report) {
+        if let Some((taken, name)) = service.taken_name.as_ref().zip(service.name.as_ref()) {
+            output::line(&format!("{taken} was taken, so {} gets {name}.", owner(service)))?;
+        }
+    }
     for service in report.services.iter().filter(|service| service.state == ExposeState::Skipped) {
         let (reason, hint) = model::split_hint(service.reason.as_deref().unwrap_or_default());
         let way = hint.map(|hint| format!(" To expose it, {hint}.")).unwrap_or_default();
@@ -67,8 +73,20 @@ pub(super) fn print_exposed(report: &ExposeReport, request: &ExposeRequest) -> R
         };
         output::line(&format!("New services are exposed automatically.{undo}"))?;
     }
+    if !is_dry_run && chosen(report).any(is_plain) {
+        print_advice(request)?;
+    }
     print_warnings(report);
     Ok(())
+}
+
+fn print_advice(request: &ExposeRequest) -> Result<(), Error> {
+    if request.url.scheme == Some(Scheme::Https) {
+        output::line("Trunkline adds no encryption, so this URL opens only if the service itself speaks HTTPS.")?;
+    }
+    output::line("\nThe names work on devices in this LAN. Containers on a bridge cannot use the names,")?;
+    output::line("so give a dashboard or a monitor the addresses that `sudo trunkline expose` lists.")?;
+    output::line("If a URL does not open, run `sudo trunkline explain URL`.")
 }
 
 /// Prints the services that are no longer exposed.

@@ -173,15 +173,27 @@ pub(crate) fn command() -> Command {
 /// Parses the command line, or exits with a usage error.
 pub(crate) fn parse() -> ArgMatches {
     command().try_get_matches().unwrap_or_else(|mut error| {
-        // The most similar name would be `cluster`.
-        if error.kind() == ErrorKind::InvalidSubcommand
-            && std::env::args_os().nth(1).is_some_and(|name| name == "ls" || name == "list")
-        {
-            let listings = vec!["network ls".to_owned(), "endpoint ls".to_owned()];
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(listings));
+        if error.kind() == ErrorKind::InvalidSubcommand {
+            correct_suggestion(&mut error, &std::env::args_os().nth(1).unwrap_or_default().to_string_lossy());
         }
         error.exit()
     })
+}
+
+/// Replaces the suggestion for an unknown command whose most similar name means something else, or its opposite.
+fn correct_suggestion(error: &mut clap::Error, typed: &str) {
+    let commands = |names: &[&str]| ContextValue::Strings(names.iter().map(ToString::to_string).collect());
+    let (kind, suggestion) = match typed {
+        "ls" | "list" => (ContextKind::SuggestedSubcommand, commands(&["network ls", "endpoint ls"])),
+        "unexpose" => (ContextKind::SuggestedSubcommand, commands(&["expose --undo"])),
+        "uninstall" => {
+            let tip = "remove the package, as with `sudo apt purge trunkline`; see \"Uninstall\" in the user guide";
+            (ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]))
+        }
+        _ => return,
+    };
+    error.remove(ContextKind::SuggestedSubcommand);
+    error.insert(kind, suggestion);
 }
 
 /// Lists the subcommands `names` under a heading.

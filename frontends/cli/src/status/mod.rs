@@ -126,13 +126,14 @@ fn render(
     let mut lines = summary::summary(status, topology, problems, verbose, width);
 
     if let Some(topology) = topology.filter(|topology| !topology.services.is_empty()) {
-        if *selection == Selection::default() {
-            lines.extend(services::table(&topology.services, services::MAX_ROWS, table_width));
+        let is_expanded = *selection != Selection::default();
+        if selection.network.is_none() {
+            lines.extend(services::table(&topology.services, is_expanded, table_width));
+        }
+        if !is_expanded {
             for root in &mut roots {
                 services::remove_listed(root, topology);
             }
-        } else if selection.network.is_none() {
-            lines.extend(services::table(&topology.services, usize::MAX, table_width));
         }
     }
 

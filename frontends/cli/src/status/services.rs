@@ -3,87 +3,114 @@
 use topology::{Audience, Service, ServiceState, Topology};
 
 use super::tree::{Kind, Node};
+use crate::output;
 use crate::style::{self, Line, Tone};
 
 /// The most services that are listed without `--all`.
-pub(super) const MAX_ROWS: usize = 60;
-/// Longer names and URLs do not widen their columns.
-const MAX_COLUMN: usize = 34;
-/// The least room for the ports at the end of a row. With less, the addresses are left out.
-const MIN_PORTS_WIDTH: usize = 14;
+const MAX_ROWS: usize = 60;
+/// The width to which names are shortened at most. The URL repeats them.
+const MIN_NAME_WIDTH: usize = 10;
 const GAP: usize = 2;
 
-/// Formats at most `limit` of the `services`. Those that are running are the first to be left out.
-pub(super) fn table(services: &[Service], limit: usize, width: usize) -> Vec<Line> {
+const HEADINGS: [&str; 5] = ["SERVICE", "URL", "STATE", "ADDRESS", "OPEN TO"];
+/// The number of columns that are shown even if they do not fit.
+const ESSENTIAL_COLUMNS: usize = 3;
+
+type Cell = (Tone, String);
+
+/// Formats each service on one line, without the last columns if they do not fit. With `all`, those follow on further
+/// lines. Without it, a long list leaves out running services.
+pub(super) fn table(services: &[Service], all: bool, width: usize) -> Vec<Line> {
     let mut shown: Vec<&Service> = services.iter().collect();
     shown.sort_by_key(|service| service.state == ServiceState::Running);
-    shown.truncate(limit);
-    shown.sort_by_key(|service| &service.name);
+    shown.truncate(if all { usize::MAX } else { MAX_ROWS });
+    shown.sort_by_key(|service| (service.title(), &service.name));
 
-    let heading = ["SERVICE", "URL", "STATE", "ADDRESS"].map(|title| Line::new(Tone::Dim, title));
-    let mut rows = vec![(heading, Tone::Dim, "OPEN TO".to_owned())];
-    rows.extend(shown.iter().map(|service| (cells(service), Tone::Plain, open_ports(service))));
-
-    let mut widths = vec![0; 4];
-    for (cells, ..) in &rows {
-        for (column, cell) in widths.iter_mut().zip(cells).filter(|(_, cell)| cell.width() <= MAX_COLUMN) {
-            *column = (cell.width() + GAP).max(*column);
-        }
-    }
-    let has_addresses = widths.iter().sum::<usize>() + MIN_PORTS_WIDTH <= width;
-    if !has_addresses {
-        widths.pop();
-    }
+    let mut rows = vec![HEADINGS.map(|title| (Tone::Dim, title.to_owned()))];
+    rows.extend(shown.iter().map(|service| cells(service)));
+    let widths = column_widths(&rows, width);
 
     let mut lines = vec![Line::default()];
-    for (cells, tone, ports) in rows {
-        lines.extend(row(cells, &widths, tone, &ports, width));
+    for (index, cells) in rows.iter().enumerate() {
+        lines.push(row(cells, &widths));
+        let rest: Vec<&str> =
+            cells[widths.len()..].iter().map(|(_, text)| text.as_str()).filter(|it| !it.is_empty()).collect();
+        if all && index > 0 && !rest.is_empty() {
+            let wrapped = style::wrap(&rest.join("; "), width - GAP);
+            lines.extend(wrapped.into_iter().map(|text| Line::default().pad(GAP).add(Tone::Dim, text)));
+        }
     }
+
     if shown.len() < services.len() {
         lines.push(Line::new(Tone::Dim, format!("Add --all to see {} more.", services.len() - shown.len())));
-    } else if !has_addresses && limit == MAX_ROWS {
-        lines.push(Line::new(Tone::Dim, "Add --all to see the addresses."));
+    } else if !all && widths.len() < HEADINGS.len() {
+        let hidden = if widths.len() == ESSENTIAL_COLUMNS { "addresses and open ports" } else { "open ports" };
+        lines.push(Line::new(Tone::Dim, format!("Add --all to see the {hidden}.")));
     }
     lines
 }
 
-fn row(cells: [Line; 4], widths: &[usize], tone: Tone, ports: &str, width: usize) -> Vec<Line> {
+/// Returns the widths of the columns that fit into `width`.
+fn column_widths(rows: &[[Cell; 5]], width: usize) -> Vec<usize> {
+    let widest = |column: usize| rows.iter().map(|cells| style::width(&cells[column].1)).max().unwrap_or_default();
+    let excess = |widths: &[usize]| (widths.iter().sum::<usize>() + GAP * (widths.len() - 1)).saturating_sub(width);
+
+    let mut widths: Vec<usize> = (0..HEADINGS.len()).map(widest).collect();
+    while excess(&widths) > 0 && widths.len() > ESSENTIAL_COLUMNS {
+        widths.pop();
+    }
+    widths[0] -= excess(&widths).min(widths[0].saturating_sub(MIN_NAME_WIDTH));
+    widths
+}
+
+fn row(cells: &[Cell], widths: &[usize]) -> Line {
     let mut line = Line::default();
     let mut column = 0;
-    for (cell, cell_width) in cells.into_iter().zip(widths) {
-        line = line.pad(column).join(cell);
-        column = (column + cell_width).max(line.width() + GAP);
+    for ((tone, text), width) in cells.iter().zip(widths) {
+        if !text.is_empty() {
+            line = line.pad(column).add(*tone, style::truncate(text, *width));
+        }
+        column += width + GAP;
     }
-    if ports.is_empty() {
-        return vec![line];
-    }
-
-    let mut lines = Vec::new();
-    if column + MIN_PORTS_WIDTH.min(ports.len()) > width {
-        lines.push(std::mem::take(&mut line));
-        column = GAP;
-    }
-    for text in style::wrap(ports, width - column) {
-        lines.push(std::mem::take(&mut line).pad(column).add(tone, text));
-    }
-    lines
+    line
 }
 
-fn cells(service: &Service) -> [Line; 4] {
-    let state = match service.state {
-        ServiceState::Running => Line::new(Tone::Good, "running"),
-        ServiceState::NotReady => Line::new(Tone::Warning, "not ready"),
-        ServiceState::Unnamed => Line::new(Tone::Warning, "no name"),
-        ServiceState::Stopped => Line::new(Tone::Dim, "stopped"),
-        ServiceState::Problem => Line::new(Tone::Bad, "problem"),
-    };
-    let opens = service.url.is_some() && service.endpoint.is_some();
+/// Describes the services that their runtimes call faulty, if there are any.
+pub(super) fn trouble(services: &[Service]) -> Option<String> {
+    let mut parts = Vec::new();
+    for state in [ServiceState::Restarting, ServiceState::Unhealthy, ServiceState::Exited] {
+        let count = services.iter().filter(|service| service.state == state).count();
+        if count > 0 {
+            parts.push(format!("{} {}", output::count(count, "service"), describe(state).1));
+        }
+    }
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+fn describe(state: ServiceState) -> (Tone, &'static str) {
+    match state {
+        ServiceState::Running => (Tone::Good, "running"),
+        ServiceState::NotReady => (Tone::Warning, "not ready"),
+        ServiceState::Unnamed => (Tone::Warning, "no name"),
+        ServiceState::Stopped => (Tone::Dim, "stopped"),
+        ServiceState::Exited => (Tone::Warning, "exited"),
+        ServiceState::Restarting => (Tone::Warning, "restarting"),
+        ServiceState::Paused => (Tone::Dim, "paused"),
+        ServiceState::Unhealthy => (Tone::Warning, "unhealthy"),
+        ServiceState::Problem => (Tone::Bad, "problem"),
+    }
+}
+
+fn cells(service: &Service) -> [Cell; 5] {
+    let (tone, state) = describe(service.state);
+    let opens = service.url.is_some() && !service.open.is_empty();
     let url = service.url.as_deref().or(service.lan_name.as_deref()).unwrap_or("-");
     [
-        Line::new(Tone::Plain, &service.name),
-        Line::new(if opens { Tone::Accent } else { Tone::Dim }, url),
-        state,
-        Line::new(Tone::Dim, service.address.map_or("-".into(), |address| address.to_string())),
+        (Tone::Plain, service.title().to_owned()),
+        (if opens { Tone::Accent } else { Tone::Dim }, url.to_owned()),
+        (tone, state.to_owned()),
+        (Tone::Dim, service.address.map_or("-".into(), |address| address.to_string())),
+        (Tone::Plain, open_ports(service)),
     ]
 }
 

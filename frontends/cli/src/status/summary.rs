@@ -65,6 +65,8 @@ fn health(status: &Status, topology: Option<&Topology>, problems: usize) -> Fiel
         (Tone::Bad, output::count(problems, "problem"))
     } else if !matches!(status.store_state, StoreState::Reachable { .. }) {
         (Tone::Bad, format!("the store is {}", status.store_state.name()))
+    } else if let Some(trouble) = topology.and_then(|topology| super::services::trouble(&topology.services)) {
+        (Tone::Warning, trouble)
     } else if partial.is_empty() {
         (Tone::Good, "OK".into())
     } else {

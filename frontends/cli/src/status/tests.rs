@@ -226,9 +226,9 @@ fn standalone_host_starts_with_its_services() {
     all["clustered"] = json!(false);
     all["services"] = json!([
         {"name": "paperless-webserver-1", "endpoint": id(0), "state": "running", "url": "http://paperless.local",
-            "address": "192.168.1.102",
+            "address": "192.168.1.102", "lan_name": "paperless.local",
             "open": [{"to": "lan", "ports": "all but 5432"}, {"to": "internet", "ports": "80"}]},
-        {"name": "pihole", "state": "stopped", "address": "192.168.1.53", "open": []},
+        {"name": "pihole", "state": "restarting", "address": "192.168.1.53", "open": []},
     ]);
 
     let text = show(&all, &Selection::default());

@@ -205,7 +205,13 @@ impl Inventory {
             None => {
                 // An update can remove the image of a running container, which must not cost it its project.
                 let inherited = self.client.inherited_labels(&details.image, &details.config.labels)?;
-                model::Labels::mark_inherited(&details.config.labels, Some(&inherited.unwrap_or_default()))
+                let is_verified = inherited.is_some();
+                let mut labels =
+                    model::Labels::mark_inherited(&details.config.labels, Some(&inherited.unwrap_or_default()));
+                if !is_verified && let Some(name) = labels.remove(model::web::NAME_LABEL) {
+                    labels.insert(expose::UNVERIFIED_NAME_LABEL.to_owned(), name);
+                }
+                labels
             }
         };
         let mode = details.host_config.network_mode.as_str();

@@ -110,7 +110,7 @@ impl DockerNames {
         }
 
         let inherited = self.inherited_labels(&found)?;
-        let published = found.host_config.published_ports();
+        let published = found.bound_ports();
         if !published.is_empty() {
             self.publishing.lock().insert(found.id.clone());
         }
@@ -120,7 +120,7 @@ impl DockerNames {
     }
 
     fn publish_ports(&self, found: &ContainerDetails, is_lan_only: bool) -> io::Result<()> {
-        let published = found.host_config.published_ports();
+        let published = found.bound_ports();
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
             self.engine.publish_ports(&settings.endpoint, &published, is_lan_only).map_err(io::Error::other)?;
         }
@@ -344,7 +344,7 @@ impl docker::Lookup for DockerNames {
     }
 
     fn published_ports(&self, name: &Name) -> Vec<PublishedPorts> {
-        self.read_container(name).map(|found| found.host_config.published_ports()).unwrap_or_default()
+        self.read_container(name).map(|found| found.bound_ports()).unwrap_or_default()
     }
 
     fn needs_bridge(&self, name: &Name) -> bool {

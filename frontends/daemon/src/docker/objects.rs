@@ -1,6 +1,7 @@
 //! The fields that Trunkline reads from the objects of the Docker Engine API.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use engine::BoundNetwork;
 use ipnet::IpNet;
@@ -117,6 +118,21 @@ impl ContainerDetails {
         let mut bindings = self.host_config.port_bindings.clone();
         for (target, actual) in &self.network_settings.ports {
             if actual.as_ref().is_some_and(|actual| !actual.is_empty()) {
+                bindings.insert(target.clone(), actual.clone());
+            }
+        }
+        published_ports(&bindings)
+    }
+
+    /// Returns the configured mappings, on the addresses to which Docker has really bound them. Its own settings or
+    /// those of a bridge can make that 127.0.0.1.
+    pub(super) fn bound_ports(&self) -> Vec<PublishedPorts> {
+        let is_specific = |it: &PortBinding| it.host_ip.parse().is_ok_and(|address: IpAddr| !address.is_unspecified());
+        let mut bindings = self.host_config.port_bindings.clone();
+        for (target, actual) in &self.network_settings.ports {
+            let is_explicit =
+                bindings.get(target).is_some_and(|configured| configured.iter().flatten().all(is_specific));
+            if !is_explicit && actual.iter().flatten().any(is_specific) {
                 bindings.insert(target.clone(), actual.clone());
             }
         }

@@ -1,4 +1,4 @@
-//! Lists the containers of Docker and Podman for `check`, including those that have no endpoint.
+//! Lists the containers of Docker and Podman for `check` and `status`, including those that have no endpoint.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use engine::BoundNetwork;
 use model::{Runtime, compose};
+use topology::ServiceState;
 
 use crate::app::App;
 use crate::docker::client::Client;
@@ -79,6 +80,19 @@ impl Listed {
 
     pub(crate) fn is_restarting(&self) -> bool {
         self.summary.state == "restarting"
+    }
+
+    /// Returns the runtime's state of a service, unless it simply runs or was stopped.
+    pub(crate) fn unusual_state(&self) -> Option<ServiceState> {
+        // These codes follow `docker stop`, and the signals INT, KILL and TERM.
+        let is_orderly = ["(0)", "(130)", "(137)", "(143)"].iter().any(|code| self.summary.status.contains(code));
+        match self.summary.state.as_str() {
+            "restarting" => Some(ServiceState::Restarting),
+            "paused" => Some(ServiceState::Paused),
+            "exited" | "stopped" | "dead" if !is_orderly => Some(ServiceState::Exited),
+            "running" if self.is_unhealthy() => Some(ServiceState::Unhealthy),
+            _ => None,
+        }
     }
 
     pub(crate) fn is_unhealthy(&self) -> bool {

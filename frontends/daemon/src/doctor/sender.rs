@@ -51,7 +51,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn act(self, action: &Action) -> Option<Answer> {
+    pub(super) fn act(self, action: &Action) -> Option<Answer> {
         probe::path::act(&self.open()?, action).ok()
     }
 

@@ -126,7 +126,8 @@ impl Observer for Cluster<'_> {
                 | Action::Sample(_)
                 | Action::Simulate { .. }
                 | Action::Echo { .. }
-                | Action::Greet { .. }
+                | Action::Browse { .. }
+                | Action::SystemLookup(_)
                 | Action::DnsLiveness(_)
                 | Action::Dns { .. },
             ) => probe::path::MAX_WAIT,

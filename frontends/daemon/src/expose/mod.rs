@@ -4,6 +4,7 @@ mod listeners;
 mod report;
 mod request;
 mod sync;
+mod taken_names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

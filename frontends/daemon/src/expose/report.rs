@@ -38,7 +38,7 @@ impl Exposer {
                 },
             );
         }
-        services.sort_by(|a, b| (&a.name, &a.container).cmp(&(&b.name, &b.container)));
+        services.sort_by(|a, b| (label(a), &a.container).cmp(&(label(b), &b.container)));
 
         let mut absent = Vec::new();
         for key in choices.chosen.keys().filter(|key| situation.endpoint(key).is_none()) {
@@ -63,7 +63,9 @@ impl Exposer {
     fn describe(&self, situation: &Situation, key: &str, planned: ExposedService, is_changing: bool) -> ExposedService {
         let view = situation.endpoint(key).and_then(|endpoint| self.engine.exposed().view(&endpoint.id));
         let is_new = view.is_none() && !situation.choices.containers.contains_key(key);
-        let described = ExposedService { address: view.as_ref().and_then(|it| it.ips().next()), is_new, ..planned };
+        let address = view.as_ref().and_then(|it| it.ips().next());
+        let taken_name = label(&planned).and_then(|label| taken_name(situation, key, label));
+        let described = ExposedService { taken_name, is_new, address, ..planned };
         let is_wanted = described.state == ExposeState::Pending;
 
         let progress = self.progress.lock();
@@ -180,6 +182,7 @@ fn row(target: &Target, state: ExposeState) -> ExposedService {
         state,
         url: target.options.web_scheme.zip(name.as_ref()).map(|(scheme, name)| format!("{scheme}://{name}")),
         name,
+        taken_name: None,
         port: target.options.web_port,
         forwards: target.exposed.forwards.clone(),
         is_new: false,
@@ -187,6 +190,18 @@ fn row(target: &Target, state: ExposeState) -> ExposedService {
         behind: None,
         reason: None,
     }
+}
+
+fn label(service: &ExposedService) -> Option<&str> {
+    service.name.as_ref()?.strip_suffix(SUFFIX)
+}
+
+/// Returns the name that the service `key` would have in place of `label`, if nothing else had it.
+fn taken_name(situation: &Situation, key: &str, label: &str) -> Option<String> {
+    let Situation { choices, lan, .. } = situation;
+    let chosen = situation.representative(key).and_then(|service| choices.settings_of(&service.container).ok()?.name);
+    let wanted = chosen.as_deref().or(choices.displaced_name(key, label, lan)).filter(|wanted| *wanted != label)?;
+    Some(format!("{wanted}{SUFFIX}"))
 }
 
 fn as_failed(service: ExposedService, reason: String) -> ExposedService {

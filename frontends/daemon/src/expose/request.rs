@@ -6,8 +6,10 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use expose::view::{ExposeReport, ExposeRequest};
 use expose::{Choices, Decision, Situation};
+use model::mdns::SUFFIX;
 use model::{ErrorCode, Runtime};
 
+use super::taken_names::TakenName;
 use super::{Exposer, Listing, SHORT_TIMEOUT, report};
 use crate::response::ApiError;
 
@@ -42,10 +44,20 @@ impl Exposer {
         let before = self.situation(Choices { network, ..stored }, &listing);
         let (choices, concerned) =
             before.choices.apply(&request, &listing.containers, &before.lan).map_err(|it| rejection(&it, &listing))?;
-        let after = self.situation(choices, &listing);
+        let mut after = self.situation(choices, &listing);
         if request.undo {
             return self.undo(&before, after, &listing, request.dry_run);
         }
+
+        for TakenName { service, name, owner } in self.taken_names(&after, &concerned) {
+            if request.url.name.is_some() {
+                let message =
+                    format!("{name}{SUFFIX} is already in use by the device at {owner}; hint: choose another name");
+                return Err(ApiError::invalid(message).with_code(ErrorCode::InvalidArgument));
+            }
+            after.choices.remember_taken(&service, &name);
+        }
+        let after = self.situation(after.choices, &listing);
 
         if !request.dry_run {
             exposed.save(&after.choices)?;
@@ -119,6 +131,9 @@ fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
             let has_podman = listing.known.contains(&Runtime::Podman);
             let podman = if has_podman { "" } else { "; those of Podman need `systemctl enable --now podman.socket`" };
             ApiError::new(StatusCode::NOT_FOUND, format!("{error}{podman}")).with_code(ErrorCode::EndpointNotFound)
+        }
+        (expose::Error::Misspelled(..), _) => {
+            ApiError::new(StatusCode::NOT_FOUND, error.to_string()).with_code(ErrorCode::EndpointNotFound)
         }
         (expose::Error::Invalid(_), _) => ApiError::invalid(error.to_string()).with_code(ErrorCode::InvalidArgument),
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle, Scope};
 use std::time::{Duration, Instant};
 
-use expose::{Change, Situation};
+use expose::{Change, Situation, Target};
 use model::ErrorCode;
 
 use super::report::NAME_TIMEOUT;
@@ -124,14 +124,21 @@ impl Exposer {
     fn plan(&self, listing: &Listing) -> Option<Situation> {
         let exposed = self.engine.exposed();
         let _saving = self.saving.lock();
-        let situation = self.situation(exposed.choices().ok()?, listing);
+        let stored = exposed.choices().ok()?;
+        let mut answered = stored.clone();
+        for endpoint in exposed.endpoints() {
+            if let Some((target, status)) = Target::of_endpoint(&endpoint).zip(exposed.name_status(&endpoint)) {
+                answered.remember_status(&target, &status);
+            }
+        }
+        let situation = self.situation(answered, listing);
 
         let mut choices = situation.choices.clone();
         choices.remember_names(&situation.services);
         choices.remember_sidecars(&situation.services);
         choices.remember_containers(&situation.endpoints);
         choices.containers.retain(|key, _| !situation.is_undone(key));
-        if choices != situation.choices
+        if choices != stored
             && let Err(error) = exposed.save(&choices)
         {
             tracing::debug!(%error, "failed to save the names of exposed services; will retry");

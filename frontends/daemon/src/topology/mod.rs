@@ -42,6 +42,7 @@ pub(crate) struct Cache {
     report: report::Cache,
     stored: Memo<Arc<Inventory>>,
     listeners: Memo<services::Listeners>,
+    states: Memo<services::States>,
     public: Memo<Document>,
     viewer: Memo<Document>,
     /// The inputs of the viewers' latest document, to skip rebuilding it if nothing has changed.

@@ -1,4 +1,4 @@
-//! Lists the services of a standalone host, without contacting its runtimes.
+//! Lists the services of a standalone host.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,10 +12,15 @@ use topology::{Service, ServiceState};
 
 use super::report;
 use crate::app::App;
+use crate::docker::survey;
 
 /// The listening TCP sockets of each endpoint's container.
 pub(super) type Listeners = BTreeMap<EndpointId, Vec<SocketAddr>>;
 
+/// The states of the containers that neither simply run nor were stopped, by name.
+pub(super) type States = BTreeMap<String, ServiceState>;
+
+const STATES_LIFETIME: Duration = Duration::from_secs(2);
 const LISTENERS_LIFETIME: Duration = Duration::from_secs(5);
 /// The most containers whose sockets are read. For each, the kernel walks its whole connection table.
 const MAX_INSPECTED: usize = 64;
@@ -50,7 +55,21 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
         }
     }
     services.extend(detached.into_values());
+
+    if !services.is_empty() {
+        let states = app.topology.states.get(version, || (read_states(app), STATES_LIFETIME));
+        for service in &mut services {
+            service.state = states.get(&service.name).copied().unwrap_or(service.state);
+        }
+    }
     services
+}
+
+/// Asks the runtimes. `check` reports one that does not respond.
+fn read_states(app: &App) -> States {
+    let is_requested = false;
+    let listing = survey::list(app, is_requested).unwrap_or_default();
+    listing.iter().filter_map(|container| Some((container.name().to_owned(), container.unusual_state()?))).collect()
 }
 
 /// Reads the sockets of the containers that have a name but no web port, such as a Pi-hole without `ports`.

@@ -18,6 +18,7 @@ pub mod sockets;
 mod solicit;
 mod tables;
 mod tap;
+mod tls;
 mod watch;
 mod web;
 
@@ -79,7 +80,8 @@ pub fn act_with_dns(namespace: &Namespace, dns: Option<&Namespace>, action: &Act
         Action::Proxies(host) => Ok(Answer::Variables(processes::proxy_variables(namespace, host))),
         Action::Resolver(name) => Ok(Answer::Resolver(resolver::config(namespace, name))),
         Action::MulticastDns { interface, label } => mdns::addresses(interface, label).map(Answer::Addresses),
-        Action::Greet { server, host } => web::greet(*server, host.as_deref()).map(Answer::Web),
+        Action::Browse { server, scheme, host } => web::browse(*server, *scheme, host).map(Answer::Web),
+        Action::SystemLookup(name) => resolver::system_lookup(name).map(Answer::Addresses),
         Action::DnsLiveness(server) => {
             Ok(Answer::Responds(liveness::dns_status(namespace, *server, LIVENESS_WAIT) > liveness::DnsStatus::Silent))
         }
@@ -93,6 +95,15 @@ pub fn ipv4_addresses(server: IpAddr, name: &str) -> Vec<IpAddr> {
         DnsResponse::Addresses(addresses) => addresses,
         _ => Vec::new(),
     }
+}
+
+/// Returns the addresses of `LABEL.local` on the LAN in which this host has the address `source`, IPv4 first.
+///
+/// # Errors
+/// Fails if no interface has that address, or if the query cannot be sent.
+pub fn mdns_owners(source: IpAddr, label: &str) -> io::Result<Vec<IpAddr>> {
+    let link = links::list()?.into_iter().find(|link| link.addresses.iter().any(|own| own.addr() == source));
+    mdns::addresses(&link.ok_or(io::ErrorKind::AddrNotAvailable)?.name, label)
 }
 
 fn capped<T>(items: &[T]) -> &[T] {

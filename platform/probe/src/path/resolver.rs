@@ -1,9 +1,11 @@
 //! Reads how a namespace's processes resolve names, and sends DNS queries from it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use explain::Family;
@@ -12,7 +14,7 @@ use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCod
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use kernel::Namespace;
-use model::ResolvConf;
+use model::{Installation, ResolvConf};
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags};
 
 use crate::path::{DNS_PORT, procfs};
@@ -43,6 +45,23 @@ pub(crate) fn config(namespace: &Namespace, name: &str) -> ResolverConfig {
         config.behind_stub = parse(&uplinks, "", name).servers;
     }
     config
+}
+
+/// Looks up `name` as the host's programs do. Only its C library can, and this program is linked with its own.
+pub(crate) fn system_lookup(name: &str) -> io::Result<Vec<IpAddr>> {
+    if name.starts_with('-') || Installation::detect(Path::exists) == Installation::Plugin {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    let output = kernel::child::output(Command::new("getent").args(["ahosts", name]), &[], super::MAX_WAIT)?;
+    // Status 2 means that the name was not found (getent(1)).
+    if !matches!(output.status.code(), Some(0 | 2)) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    let addresses: BTreeSet<IpAddr> =
+        text.lines().filter_map(|line| line.split([' ', '%']).next()?.parse().ok()).collect();
+    Ok(addresses.into_iter().take(MAX_ENTRIES).collect())
 }
 
 /// Reads a file in /etc as the namespace's processes see it.

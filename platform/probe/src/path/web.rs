@@ -1,77 +1,155 @@
-//! Finds out whether a server in the calling thread's namespace speaks HTTP or TLS.
+//! Requests a server's front page from the calling thread's namespace, as a browser would, and reads only the header.
 //!
-//! The request is always `HEAD /`, so that nobody can use it to make a service do something, or to read a page.
+//! The caller cannot choose the path, so nobody can use this to make a service do something, or to read a page.
 
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use explain::query::WebResponse;
+use model::web::Scheme;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_HEAD_BYTES: usize = 8192;
+use crate::path::{MAX_WAIT, tls};
 
-// TLS record types (RFC 8446 section 5.1).
-const ALERT: u8 = 21;
-const HANDSHAKE: u8 = 22;
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+const MAX_HEAD_BYTES: usize = 32 << 10;
+const MAX_HEADERS: usize = 128;
+const MAX_REDIRECTS: usize = 6;
 
-/// A TLS 1.2 ClientHello with one cipher suite, to which an alert is as good a response as any. Its random bytes end
-/// with an empty line, so that an HTTP server responds too.
-const CLIENT_HELLO: &[u8] =
-    b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03trunkline explain scheme tls\r\n\r\n\x00\x00\x02\xc0\x2f\x01\x00";
+const HEADERS: &str = "User-Agent: Mozilla/5.0 (compatible; Trunkline)\r\nAccept: text/html,*/*\r\nConnection: close";
 
-/// Sends a request for `host` to `server`, or else the first message of a TLS handshake.
-pub(crate) fn greet(server: SocketAddr, host: Option<&str>) -> io::Result<WebResponse> {
-    let is_local = kernel::inspect::addresses()?.iter().any(|(_, own)| own.addr() == server.ip());
-    if !is_local || !host.unwrap_or_default().bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(io::ErrorKind::InvalidInput.into());
+/// The parts of a response that decide what a browser does next.
+#[derive(Debug, PartialEq, Eq)]
+struct Head {
+    status: u16,
+    location: Option<String>,
+    sets_cookie: bool,
+}
+
+/// Asks `server` for the page `/` of `host`, and follows the redirects that stay there. Fails if it cannot connect.
+pub(crate) fn browse(server: SocketAddr, scheme: Scheme, host: &str) -> io::Result<WebResponse> {
+    if !is_one_word(host) {
+        return Err(ErrorKind::InvalidInput.into());
     }
 
-    let request = match host {
-        Some(host) => format!("HEAD / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").into_bytes(),
-        None => CLIENT_HELLO.to_vec(),
-    };
-    let mut stream = TcpStream::connect_timeout(&server, CONNECT_TIMEOUT)?;
-    stream.set_write_timeout(Some(CONNECT_TIMEOUT))?;
-    if stream.write_all(&request).is_err() {
-        return Ok(WebResponse::Closed);
-    }
+    let deadline = Instant::now() + MAX_WAIT;
+    let mut path = "/".to_owned();
+    let mut visited = Vec::new();
+    loop {
+        let socket = TimedStream { stream: TcpStream::connect_timeout(&server, CONNECT_TIMEOUT)?, deadline };
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{HEADERS}\r\n\r\n");
+        let result = match scheme {
+            Scheme::Http => exchange(socket, &request),
+            Scheme::Https => exchange(tls::connect(socket, host)?, &request),
+        };
+        let Head { status, location, sets_cookie } = match result {
+            Ok(head) => head,
+            Err(error) => return Ok(classify(&error)),
+        };
 
-    let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    let mut head = Vec::new();
-    let mut buffer = [0; 1024];
-    while is_incomplete(&head) && Instant::now() < deadline {
-        stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now())))?;
-        match stream.read(&mut buffer) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock && head.is_empty() => {
-                return Ok(WebResponse::Silent);
-            }
-            Ok(0) | Err(_) => break,
-            Ok(length) => head.extend(&buffer[..length]),
+        // The next page may depend on the cookie, which is not sent back.
+        let may_follow = status / 100 == 3 && !sets_cookie && visited.len() < MAX_REDIRECTS;
+        let next = location.as_deref().and_then(|location| local_path(&format!("{scheme}://{host}"), &path, location));
+        let Some(next) = next.filter(|_| may_follow) else { return Ok(WebResponse::Http { status, location }) };
+        visited.push(std::mem::replace(&mut path, next));
+        if visited.contains(&path) {
+            return Ok(WebResponse::RedirectLoop);
         }
     }
-    Ok(parse(&head))
 }
 
-fn is_incomplete(head: &[u8]) -> bool {
-    let is_http = head.starts_with(b"HTTP/") || b"HTTP/".starts_with(head);
-    is_http && head.len() < MAX_HEAD_BYTES && !head.windows(4).any(|bytes| bytes == b"\r\n\r\n")
+/// Returns the path to which `location` leads from the page `current`, if that is clearly on the same `origin`.
+fn local_path(origin: &str, current: &str, location: &str) -> Option<String> {
+    let target = location.split('#').next().filter(|target| is_one_word(target) && !target.contains(".."))?;
+    match target.strip_prefix(origin) {
+        Some("") => Some("/".to_owned()),
+        Some(path) => path.starts_with('/').then(|| path.to_owned()),
+        None if target.starts_with("//") || target.starts_with('?') => None,
+        None if target.starts_with('/') => Some(target.to_owned()),
+        None if target.contains(':') => None,
+        None => {
+            let (directory, _) = current.split('?').next()?.rsplit_once('/')?;
+            Some(format!("{directory}/{}", target.trim_start_matches("./")))
+        }
+    }
 }
 
-fn parse(head: &[u8]) -> WebResponse {
-    match head {
-        [] => return WebResponse::Closed,
-        [ALERT | HANDSHAKE, 3, ..] => return WebResponse::Tls,
-        _ => {}
+fn is_one_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Head> {
+    stream.write_all(request.as_bytes())?;
+    let mut received = Vec::new();
+    let mut buffer = [0; 1024];
+    while received.len() < MAX_HEAD_BYTES {
+        match stream.read(&mut buffer)? {
+            0 => return Err(ErrorKind::UnexpectedEof.into()),
+            length => received.extend(&buffer[..length]),
+        }
+        if let Some(head) = parse(&received)? {
+            return Ok(head);
+        }
+    }
+    Err(ErrorKind::InvalidData.into())
+}
+
+/// Returns `None` if the final header is incomplete. Informational ones, such as 103, can precede it.
+fn parse(mut bytes: &[u8]) -> io::Result<Option<Head>> {
+    let mut lenient = httparse::ParserConfig::default();
+    lenient.ignore_invalid_headers_in_responses(true).allow_multiple_spaces_in_response_status_delimiters(true);
+    loop {
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let mut response = httparse::Response::new(&mut headers);
+        let parsed = lenient.parse_response(&mut response, bytes).map_err(|_| ErrorKind::InvalidData)?;
+        let (httparse::Status::Complete(length), Some(status)) = (parsed, response.code) else { return Ok(None) };
+        if status >= 200 {
+            let header = |name| response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
+            let location = header("location").map(|header| String::from_utf8_lossy(header.value).into_owned());
+            return Ok(Some(Head { status, location, sets_cookie: header("set-cookie").is_some() }));
+        }
+        bytes = &bytes[length..];
+    }
+}
+
+fn classify(error: &io::Error) -> WebResponse {
+    match (error.get_ref().and_then(|inner| inner.downcast_ref()), error.kind()) {
+        (Some(rustls::Error::InvalidMessage(_)), _) | (None, ErrorKind::InvalidData) => WebResponse::Other,
+        (Some(reason), _) => WebResponse::HandshakeFailed(reason.to_string()),
+        (None, ErrorKind::WouldBlock | ErrorKind::TimedOut) => WebResponse::Silent,
+        (None, _) => WebResponse::Closed,
+    }
+}
+
+/// A connection with one deadline for all calls, so that a server cannot prolong it by sending a byte at a time.
+struct TimedStream {
+    stream: TcpStream,
+    deadline: Instant,
+}
+
+impl TimedStream {
+    fn time_left(&self) -> io::Result<Duration> {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() { Err(ErrorKind::TimedOut.into()) } else { Ok(left) }
+    }
+}
+
+impl Read for TimedStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.set_read_timeout(Some(self.time_left()?))?;
+        self.stream.read(buffer)
+    }
+}
+
+impl Write for TimedStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.set_write_timeout(Some(self.time_left()?))?;
+        self.stream.write(bytes)
     }
 
-    let text = String::from_utf8_lossy(head);
-    let status = text.strip_prefix("HTTP/").and_then(|rest| rest.split_whitespace().nth(1)?.parse().ok());
-    let Some(status) = status else { return WebResponse::Other };
-    let mut headers = text.lines().take_while(|line| !line.is_empty()).filter_map(|line| line.split_once(':'));
-    let location = headers.find(|(name, _)| name.eq_ignore_ascii_case("location"));
-    WebResponse::Http { status, location: location.map(|(_, value)| value.trim().to_owned()) }
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -79,11 +157,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn responses_are_classified() {
-        let redirect = WebResponse::Http { status: 308, location: Some("https://a.local/".into()) };
-        assert_eq!(parse(b"HTTP/1.1 308 Moved\r\nLOCATION: https://a.local/\r\n\r\n"), redirect);
-        assert_eq!(parse(b"\x15\x03\x03\x00\x02\x02\x28"), WebResponse::Tls);
-        assert_eq!(parse(b"SSH-2.0-OpenSSH\r\n"), WebResponse::Other);
-        assert_eq!(usize::from(CLIENT_HELLO[4]), CLIENT_HELLO.len() - 5);
+    fn only_a_complete_final_header_counts() {
+        let response = b"HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 308 Moved\r\nLOCATION: /a\r\n\r\n";
+        assert_eq!(
+            parse(response).unwrap(),
+            Some(Head { status: 308, location: Some("/a".into()), sets_cookie: false })
+        );
+        assert_eq!(parse(&response[..50]).unwrap(), None);
+        assert_eq!(classify(&parse(b"SSH-2.0-OpenSSH\r\n").unwrap_err()), WebResponse::Other);
+    }
+
+    #[test]
+    fn redirects_are_followed_only_on_the_same_origin() {
+        for (location, expected) in [
+            ("/login?next=http://a", Some("/login?next=http://a")),
+            ("./index.html#top", Some("/web/index.html")),
+            ("http://a.local", Some("/")),
+            ("http://a.local:81/", None),
+            ("http://a.local.example/", None),
+            ("https://a.local/", None),
+            ("//b.local/", None),
+            ("/a HTTP/1.1", None),
+        ] {
+            assert_eq!(local_path("http://a.local", "/web/?a=/", location).as_deref(), expected, "{location}");
+        }
     }
 }

@@ -40,7 +40,9 @@ fn same_commands_on_both_hosts_give_one_network_with_names() {
     second.start_container("--net back", "db");
     first.docker("network connect back web");
     until!(names(first) == ["back", "front"]);
-    for name in ["api", "node2", "db"] {
+    let default_hostname = second.inside("db", "hostname");
+    let short_id = second.docker("ps -q -f name=api");
+    for name in ["api", "node2", "db", &default_hostname, &short_id] {
         first.ping("web", name);
     }
     second.ping("db", "web");

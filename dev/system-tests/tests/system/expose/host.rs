@@ -94,8 +94,8 @@ fn one_port_opens_both_urls_and_large_replies_find_the_path_mtu() {
 fn check_and_explain_name_the_firewall_that_blocks_a_url() {
     let lan = DualStackLan::new();
     let server = Server::start(&lan, "macvlan");
-    server.node.docker("run -d --name web -p 8096:80 busybox httpd -f");
-    server.node.docker("run -d --name plex --network host --expose 32400 busybox httpd -f -p 32400");
+    server.serve("web", "-p 8096:80", 80);
+    server.serve("plex", "--network host --expose 32400", 32400);
     server.node.ok("expose --all");
     let expect = |command: &str, parts: &[&str]| {
         let output = server.node.daemon.cli(command.split(' ')).unwrap().to_string();
@@ -104,11 +104,11 @@ fn check_and_explain_name_the_firewall_that_blocks_a_url() {
             assert!(text.contains(part), "{part} is missing: {output}");
         }
     };
-    for source in ["", "host "] {
-        for name in ["web", "plex"] {
-            expect(&format!("explain {source}http://{name}.local"), &["Reachable", "HTTP status 404"]);
-        }
+    for name in ["web", "plex"] {
+        expect(&format!("explain http://{name}.local"), &["Reachable", "HTTP status 200"]);
+        expect(&format!("explain host http://{}", server.resolve(name)), &["Reachable", "HTTP status 200"]);
     }
+    expect("explain host http://web.local", &["resolve web.local", "libnss-mdns"]);
     expect("explain http://web.local:22", &["Port 22 of web is closed"]);
     server.node.check();
 

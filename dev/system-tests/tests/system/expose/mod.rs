@@ -4,7 +4,9 @@
 
 mod access;
 mod host;
+mod identity;
 mod lifetime;
+mod pages;
 mod status;
 mod vpn;
 
@@ -15,7 +17,7 @@ use testkit::{DnsServer, Host, Sandbox, TestDaemon, until, until_eq, wait_for};
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::exchange::{self, ATTEMPT, tcp, udp};
-use crate::fixtures::mdns;
+use crate::fixtures::{mdns, recipes};
 
 const HOST: &str = "192.168.1.10";
 const LAPTOP: &str = "192.168.1.20";
@@ -69,6 +71,17 @@ impl<'h> Server<'h> {
     fn run(&self, name: &str, flags: &str) -> Container {
         self.node.start_container(flags, name);
         self.container(name)
+    }
+
+    /// Starts a container that serves its name on `port`.
+    fn serve(&self, name: &str, flags: &str, port: u16) {
+        let line = format!("run -d --name {name} {flags} busybox sh -c");
+        let output = self.node.dockerd.docker(line.split(' ').chain([recipes::serve(port, name).as_str()])).unwrap();
+        assert!(output.success(), "{output}");
+    }
+
+    fn add_lan_to_docker(&self) {
+        self.node.docker("network create -d trunkline-macvlan --ipam-driver trunkline -o network=lan lan");
     }
 
     fn container(&self, name: &str) -> Container {

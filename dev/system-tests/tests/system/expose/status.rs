@@ -6,6 +6,7 @@ use testkit::{until, until_eq};
 
 use super::{PORTS, Server};
 use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::exchange::tcp;
 
 #[test]
 fn status_lists_services_until_they_are_removed() {
@@ -25,7 +26,7 @@ fn status_lists_services_until_they_are_removed() {
     server.node.ok("expose web");
     expect("web", "http://web.local running LAN: 80, 8096, 18096, 7000/udp, 17000/udp");
 
-    server.node.docker("network create -d trunkline-macvlan --ipam-driver trunkline -o network=lan lan");
+    server.add_lan_to_docker();
     let dns = server.run("dns", "--network lan -p 127.0.0.1:3000:3000");
     let listeners = ["127.0.0.1:80", "0.0.0.0:3000", "0.0.0.0:8080"]
         .map(|address| dns.netns.enter(|| TcpListener::bind(address)).unwrap().unwrap());
@@ -46,4 +47,28 @@ fn status_lists_services_until_they_are_removed() {
     for code in ["expose_failed", "invalid_label"] {
         until!(server.node.daemon.cli(["check"]).unwrap().stdout.contains(code));
     }
+}
+
+#[test]
+fn services_have_the_state_and_the_bindings_that_docker_reports() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.add_lan_to_docker();
+    let shows = |text: &str| until(text, || server.node.ok("status").contains(text));
+
+    server.node.docker("network create -o com.docker.network.bridge.host_binding_ipv4=127.0.0.1 back");
+    let db = server.run("db", "--network back -p 5432:5432");
+    server.node.docker("network connect lan db");
+    shows("LAN: all but 5432");
+    let address = server.resolve("db");
+    until!(tcp(&server.laptop, (address, 80).into(), &db.netns, 80).is_some());
+    assert_eq!(tcp(&server.laptop, (address, 5432).into(), &db.netns, 5432), None);
+
+    server.node.docker("pause db");
+    shows("paused");
+    server.node.docker("unpause db");
+    server.node.ok("expose --all");
+    server.node.docker("run -d --restart always --name exposed -p 8080:80 busybox false");
+    server.node.docker("run -d --restart always --name attached --network lan busybox false");
+    shows("Health:      2 services restarting");
 }

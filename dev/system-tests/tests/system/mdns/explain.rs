@@ -40,7 +40,7 @@ fn each_step_of_a_url_is_explained() {
             assert!(format!("{} {}", report["summary"], report["fix"]).contains(text), "{output}");
         };
         expect("http://Films.local/web", None, "HTTP status 200");
-        expect("-4 http://films.local", None, "blocks multicast DNS");
+        expect("-4 http://films.local", None, "may block multicast DNS");
         expect("http://flims.local", Some("dns_name_not_found"), "Open http://films.local instead");
         expect("https://films.local", Some("not_listening"), "Open http://films.local instead");
         expect("https://films.local:8096", Some("wrong_protocol"), "Open http://films.local:8096 instead");

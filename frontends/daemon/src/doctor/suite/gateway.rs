@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 
-use engine::{Outcome, test_names};
+use engine::{Culprit, Fault, Outcome, test_names};
 use explain::Family;
 use explain::observation::Route;
-use model::FindingCode;
+use ipnet::IpNet;
+use model::view::Finding;
+use model::{FindingCode, Subject};
 
 use super::{Test, every};
 use crate::doctor::confirm::{Failure, Probe};
@@ -57,6 +59,9 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
         container.remember_response(TEST.name, gateway);
         return Outcome::Passed;
     }
+    if let Some(finding) = outside_lan(container, gateway) {
+        return Outcome::Confirmed(Fault::of(Culprit::Machine(gateway), finding));
+    }
     if !is_expected {
         return Outcome::Skipped(format!("{gateway} is silent, but the LAN may have no router"));
     }
@@ -83,6 +88,31 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
         failure.message = model::join_hint(model::split_hint(&failure.message).0, Some(&hint));
     }
     container.confirm(&failure)
+}
+
+/// Reports a static address on a DHCP network whose router, unlike the silent `gateway`, is now in another subnet.
+fn outside_lan(container: &Container<'_>, gateway: IpAddr) -> Option<Finding> {
+    let Container { network, endpoint, .. } = *container;
+    if !network.settings.dhcp || endpoint.lease.is_some() || !gateway.is_ipv4() {
+        return None;
+    }
+
+    let address = endpoint.ips().find(IpAddr::is_ipv4)?;
+    let parent = Sender::Host.links().into_iter().find(|link| link.name == network.parent)?;
+    let leases = network.endpoints.iter().filter(|other| other.lease.is_some()).flat_map(|other| &other.addresses);
+    let is_routable = |own: &&IpNet| matches!(own.addr(), IpAddr::V4(address) if !address.is_link_local());
+    // The host may have a static address too, which is then just as outdated.
+    let mut subnets: Vec<&IpNet> = leases.filter(is_routable).collect();
+    if subnets.iter().all(|subnet| subnet.contains(&address)) {
+        subnets = parent.addresses.iter().filter(is_routable).collect();
+    }
+    let subnet = subnets.first().filter(|_| subnets.iter().all(|subnet| !subnet.contains(&address)))?.trunc();
+
+    let message = format!(
+        "its static address {address} is outside the LAN, whose subnet is {subnet}; hint: remove or correct that \
+         address, and recreate the container"
+    );
+    Some(Finding::new(FindingCode::AddressOutsideLan, Subject::Endpoint, &endpoint.name, message))
 }
 
 /// Returns whether `gateway` is also the host's router on the same interface, and does not respond to it either.

@@ -3,6 +3,7 @@
 //! A service is a container on a network with `.local` names that publishes a TCP port or listens on a web port.
 
 mod exposed;
+mod page;
 mod ports;
 
 use std::net::{IpAddr, SocketAddr};
@@ -11,6 +12,7 @@ use std::time::Duration;
 use engine::Outcome;
 use explain::Family;
 use model::view::{EndpointView, Finding};
+use model::web::Scheme;
 use model::{FindingCode, Runtime, Subject};
 use probe::path::liveness;
 
@@ -38,15 +40,31 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
         return Outcome::NotApplicable;
     }
     let Some(address) = endpoint.ips().next() else { return Outcome::NotApplicable };
-    if let Some(target) = &endpoint.exposed {
-        return exposed::run(&container, target, address);
+    let outcome = match &endpoint.exposed {
+        Some(target) => exposed::run(&container, target, address),
+        None => test_ports(&container, address),
+    };
+
+    // An application logs each request, so none is sent in the background.
+    if !round.is_background()
+        && matches!(outcome, Outcome::Passed | Outcome::Skipped(_))
+        && let Some(scheme) =
+            endpoint.web_port.map(|web| web.scheme).or(endpoint.exposed.is_none().then_some(Scheme::Http))
+        && let Some(problem) = page::problem(endpoint, address, scheme)
+    {
+        return report(&container, FindingCode::PageFailed, &problem);
     }
-    let Some(listeners) = listeners(&container) else { return Outcome::NotApplicable };
+    outcome
+}
+
+fn test_ports(container: &Container<'_>, address: IpAddr) -> Outcome {
+    let endpoint = container.endpoint;
+    let Some(listeners) = listeners(container) else { return Outcome::NotApplicable };
 
     let mut mappings =
         match ports::served(&endpoint.published, endpoint.web_port.map(|web| web.port), &listeners, address) {
             Ok(mappings) => mappings,
-            Err((mapping, closed)) => return report_closed(&container, address, mapping, closed, container.age()),
+            Err((mapping, closed)) => return report_closed(container, address, mapping, closed, container.age()),
         };
     if endpoint.published.is_empty() {
         let web = listeners.iter().filter(|bound| bound.ip().is_unspecified() && WEB_PORTS.contains(&bound.port()));
@@ -59,8 +77,8 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
         return Outcome::Skipped(FORBIDDEN.into());
     }
 
-    let router = client(&container, address);
-    super::combine(mappings.into_iter().take(MAX_PORTS).map(|mapping| connect(&container, router, address, mapping)))
+    let router = client(container, address);
+    super::combine(mappings.into_iter().take(MAX_PORTS).map(|mapping| connect(container, router, address, mapping)))
 }
 
 /// Returns the router, which stands for the LAN's clients. The container replies only to one that answers ARP.

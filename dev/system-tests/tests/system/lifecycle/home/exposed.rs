@@ -1,4 +1,6 @@
 //! A project that was written for a private bridge, and gets its URLs from `trunkline expose --all`.
+//!
+//! A second server runs the same project, and must never answer in place of the first.
 
 use std::net::IpAddr;
 
@@ -37,9 +39,13 @@ services:
     network_mode: service:vpn
 ";
 
-pub(super) fn install(server: &Server<'_>) -> Result<(), String> {
-    server.node.write(&format!("/srv/{PROJECT}/compose.yaml"), FILE);
-    server.node.run(&format!("cd /srv/{PROJECT}; docker compose up -d && trunkline expose --all")).map(drop)
+pub(super) fn install(server: &mut Server<'_>) -> Result<(), String> {
+    server.neighbor.set_up_with(&["docker"], "docker")?;
+    for (node, file) in [(&server.node, FILE), (&server.neighbor, &FILE.replace("echo ", "echo other-"))] {
+        node.write(&format!("/srv/{PROJECT}/compose.yaml"), file);
+        node.run(&format!("cd /srv/{PROJECT}; docker compose up -d && trunkline expose --all"))?;
+    }
+    Ok(())
 }
 
 /// Checks that the new and the old URLs open, that the addresses stay, and that the kill switch holds.
@@ -61,6 +67,7 @@ pub(super) fn check(server: &mut Server<'_>) -> Result<(), String> {
         require(*first == address.to_string(), || format!("the address of {name} changed from {first} to {address}"))?;
 
         laptop.fetch_at_each_address("A", &format!("{name}.local"), 80, name, RESOLVED);
+        laptop.fetch_at_each_address("A", &format!("{name}-h1.local"), 80, &format!("other-{name}"), RESOLVED);
         laptop.fetch(format!("192.168.1.10:{port}"), name);
         laptop.fail_to_fetch(format!("{address}:81"));
         host.fetch(address, name);

@@ -110,7 +110,7 @@ fn draw(dice: &mut Dice, kind: usize, running: &[Project]) -> Step {
     match kind {
         0 => Step::DownAndUp(project, dice.pick(&[1, 2, 6])),
         1 => Step::Recreate(project),
-        // The router's pool has 16 addresses.
+        // The router's pool has 16 addresses besides those of the second server.
         2 => Step::Jobs(dice.pick(&[2, 5, 18])),
         3 if dice.below(3) == 0 => Step::ToggleHostAccess,
         3 => Step::UpdateNetwork(option),

@@ -20,6 +20,8 @@ const KILL_DAEMON: &str = "systemctl kill --kill-whom=main --signal=KILL trunkli
 pub(super) struct Server<'h> {
     pub(super) lan: &'h DualStackLan,
     pub(super) node: Node<'h>,
+    /// The second server, to which nothing happens.
+    pub(super) neighbor: Node<'h>,
     pub(super) plan: &'h Plan,
     /// Whether Docker is older than version 29, for which the network's page lists changes.
     pub(super) is_docker_old: bool,
@@ -38,6 +40,7 @@ impl<'h> Server<'h> {
         Self {
             lan,
             node: Node::new(&lan.host),
+            neighbor: Node::new(&lan.neighbor),
             plan,
             is_docker_old: false,
             awaits_restart: false,

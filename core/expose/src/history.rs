@@ -1,0 +1,78 @@
+//! Remembers which names each service has had, and which belonged to others on the LAN when it first asked for them.
+//!
+//! A service that kept asking for another's name would get it as soon as its owner restarts.
+
+use std::collections::BTreeSet;
+
+use model::mdns::MdnsStatus;
+use model::web::MAX_NAME_BYTES;
+use serde::{Deserialize, Serialize};
+
+use crate::names::hostname;
+use crate::{Choices, Lan, Target};
+
+/// The room that a longer name leaves for the host's name, in bytes.
+const HOST_BYTES: usize = 20;
+
+/// What the LAN has said about the names of one service, which lack `.local`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NameHistory {
+    /// The names that it got, and keeps whatever else claims them later.
+    pub held: BTreeSet<String>,
+    /// The names that another had first.
+    pub taken: BTreeSet<String>,
+}
+
+impl Choices {
+    /// Returns whether the service `key` has had `name` on the LAN.
+    pub fn holds(&self, key: &str, name: &str) -> bool {
+        self.history.get(key).is_some_and(|history| history.held.contains(name))
+    }
+
+    pub(crate) fn is_taken(&self, key: &str, name: &str) -> bool {
+        self.history.get(key).is_some_and(|history| history.taken.contains(name))
+    }
+
+    /// Records that another machine answers for `name`, unless the service `key` had it first.
+    pub fn remember_taken(&mut self, key: &str, name: &str) {
+        if !self.holds(key, name) {
+            self.history.entry(key.to_owned()).or_default().taken.insert(name.to_owned());
+        }
+    }
+
+    /// Records the responder's `status` of the endpoint of `target`. Its conflicts must be with other machines.
+    pub fn remember_status(&mut self, target: &Target, status: &MdnsStatus) {
+        let key = &target.exposed.service;
+        let is_wanted = |name: &String| target.aliases.iter().any(|alias| alias.as_str() == name);
+        let held: Vec<&String> = status.held.iter().filter(|name| is_wanted(name)).collect();
+        for history in self.history.values_mut() {
+            history.held.retain(|name| !held.contains(&name));
+        }
+
+        let own = self.history.entry(key.clone()).or_default();
+        own.held.retain(is_wanted);
+        own.held.extend(held.into_iter().cloned());
+        for (name, _) in status.conflicts.iter().filter(|(name, _)| is_wanted(name)) {
+            self.remember_taken(key, name);
+        }
+    }
+
+    /// Returns `name` or, if that was taken when the service `key` asked for it, `NAME-HOST`.
+    pub(crate) fn available_name(&self, key: &str, name: &str, lan: &Lan) -> String {
+        let host = hostname(&lan.host, HOST_BYTES);
+        let stem = name.strip_suffix(&format!("-{host}")).unwrap_or(name);
+        let with_host = format!("{}-{host}", hostname(stem, MAX_NAME_BYTES - HOST_BYTES - 8));
+
+        // Two hosts can have the same name.
+        let numbered = (2_u32..).map(|number| format!("{with_host}-{number}"));
+        let mut candidates = [name.to_owned(), with_host.clone()].into_iter().chain(numbered);
+        candidates.find(|candidate| !self.is_taken(key, candidate)).unwrap_or_default()
+    }
+
+    /// Returns the name that the service `key` would have in place of `name`, if another machine had not had it.
+    pub fn displaced_name(&self, key: &str, name: &str, lan: &Lan) -> Option<&str> {
+        let mut taken = self.history.get(key)?.taken.iter().map(String::as_str);
+        taken.find(|wanted| self.available_name(key, wanted, lan) == name)
+    }
+}

@@ -1,0 +1,93 @@
+//! Tests what `check` and `explain` say about servers that accept connections, but may have no page.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use testkit::wait_for;
+
+use super::{Container, Server};
+use crate::fixtures::dual_stack::DualStackLan;
+
+/// A server, as a function from a request to its response.
+type Program = fn(&str) -> &'static str;
+
+const OK: &str = "HTTP/1.1 200 OK\r\n\r\n";
+const MOVED: &str = "HTTP/1.1 302 Found\r\nLocation: /web/\r\n\r\n";
+
+/// Each service with its program, the text that `explain` must print, and whether `check` must warn.
+const SERVICES: [(&str, Program, &str, bool); 7] = [
+    ("films", |request| if request.starts_with("GET /web/ ") { OK } else { MOVED }, "Reachable", false),
+    ("login", |_| "HTTP/1.1 401 Unauthorized\r\n\r\n", "Reachable", false),
+    ("api", |_| "HTTP/1.1 404 Not Found\r\n\r\n", "status 404. [http_error]", false),
+    ("peer", |_| "BitTorrent protocol", "neither HTTP nor HTTPS", false),
+    (
+        "cloud",
+        |request| if request.contains(".local") { "HTTP/1.1 400 Bad\r\n\r\n" } else { OK },
+        "rejects the name",
+        true,
+    ),
+    ("loop", |_| MOVED, "in a loop", true),
+    ("blog", |_| "HTTP/1.1 301 Moved\r\nLocation: http://localhost:2368/\r\n\r\n", "base URL", true),
+];
+
+fn serve(container: &Container, port: u16, program: Program) {
+    let listener = container.netns.enter(|| TcpListener::bind(("::", port))).unwrap().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut request = [0; 4096];
+            let _ = stream.read(&mut request);
+            let _ = stream.write_all(program(&String::from_utf8_lossy(&request)).as_bytes());
+        }
+    });
+}
+
+/// Returns the output of a command without its line breaks.
+fn output(server: &Server<'_>, command: &str) -> String {
+    let output = server.node.daemon.cli(command.split(' ')).unwrap().to_string();
+    Vec::from_iter(output.split_whitespace()).join(" ")
+}
+
+#[test]
+fn reachable_means_that_a_page_opens() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    for (port, (name, program, ..)) in (8000..).zip(SERVICES) {
+        serve(&server.run(name, &format!("-p {port}:80")), 80, program);
+    }
+    server.node.ok("expose --all");
+
+    let report = wait_for("three warnings", || {
+        Some(output(&server, "check")).filter(|it| it.matches("page_failed").count() >= 3)
+    });
+    for (name, _, verdict, is_reported) in SERVICES {
+        let url = format!("http://{name}.local");
+        let explained = output(&server, &format!("explain {url}"));
+        assert!(explained.contains(verdict), "{explained}");
+        assert_eq!(report.contains(&url), is_reported, "{name}: {report}");
+    }
+
+    server.node.ok("expose login --scheme https");
+    testkit::until!(output(&server, "check").contains("`trunkline expose login --scheme http`"));
+    let from_bridge = output(&server, "explain login http://films.local");
+    assert!(from_bridge.contains("Unreachable"), "{from_bridge}");
+}
+
+#[test]
+fn failed_handshakes_and_reversed_ports_are_named_on_lan() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.add_lan_to_docker();
+
+    // Caddy sends this alert for a name that it has no certificate for.
+    serve(&server.run("vault", "--network lan --label trunkline.port=443"), 443, |_| "\x15\x03\x03\x00\x02\x02\x50");
+    testkit::until!(output(&server, "check").contains("fails the TLS handshake"));
+    let explained = output(&server, "explain https://vault.local");
+    assert!(explained.contains("[tls_failed]"), "{explained}");
+
+    serve(&server.run("films", "--network lan -p 8096:80"), 8096, |_| OK);
+    server.resolve("films");
+    for path in ["vault films:80", "vault films:8096", "http://films.local"] {
+        let explained = output(&server, &format!("explain -4 {path}"));
+        assert!(explained.contains(r#"Replace "8096:80" with "80:8096""#), "{explained}");
+    }
+}
