@@ -26,13 +26,13 @@ pub(crate) fn is_local_docker(registry: &Registry, PreviousAssignment { holder, 
     holder.runtime == Some(Runtime::Docker) && holder.host.as_ref() == registry.this_host.as_ref().map(|(id, _)| id)
 }
 
-/// Returns the assignments of the containers that Docker has attached on this host.
+/// Returns the assignments of this host's Docker containers.
 pub(crate) fn docker_assignments<'a>(
     registry: &'a Registry,
     network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, &'a Holder)> + use<'a> {
     let all = choice::assignments(registry, network).map(|(old, _)| (old, &old.holder));
-    all.filter(move |(old, holder)| is_local_docker(registry, old) && !holder.is_exposed)
+    all.filter(move |(old, _)| is_local_docker(registry, old))
 }
 
 /// Returns the assignments that may belong to the container of `request`, the most likely one first.

@@ -83,7 +83,8 @@ fn bound_network(registry: &Registry, id: &str, network: &Network, binding: Opti
         .filter_map(|endpoint| endpoint.container.name.clone())
         .collect();
     let has_previous_addresses = docker_assignments::docker_assignments(registry, network)
-        .any(|(_, old)| old.container.name.as_ref().is_none_or(|name| !attached.contains(name)));
+        .any(|(_, old)| old.container.name.as_ref().is_none_or(|name| !attached.contains(name)))
+        || endpoints.iter().any(|endpoint| endpoint.exposed.is_some());
 
     let name = runtime_networks::name_in_docker(registry, id, network);
     let is_tentative = binding.is_some_and(|binding| binding.state == BindingState::Tentative);

@@ -9,6 +9,7 @@ use model::{Endpoint, EndpointId, Network, Stage};
 use crate::addresses::claims;
 use crate::context::Context;
 use crate::context::events::EventKind;
+use crate::context::locks::Lock;
 use crate::endpoints::permission::Caller;
 use crate::endpoints::{orphans, permission, target, teardown};
 use crate::interfaces::namespaces;
@@ -33,6 +34,7 @@ pub(crate) fn hand_over_exposed(
         return Ok(());
     }
 
+    let _identity_guard = cx.locks.take(holder.identity().map(|identity| Lock::Identity(network.id.clone(), identity)));
     let is_own = |it: &&Endpoint| it.exposed.is_some() && it.network == network.id && holder.is_same(&Holder::of(it));
     let exposed = cx.registry.lock().endpoints.with(Key::Identity(name)).find(is_own).cloned();
     let Some(exposed) = exposed else { return Ok(()) };

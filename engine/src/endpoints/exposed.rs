@@ -14,6 +14,7 @@ use store::Txn;
 
 use crate::addresses::{claims, docker_assignments, slots};
 use crate::context::Context;
+use crate::context::locks::Lock;
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::detach;
 use crate::managers::set::Managers;
@@ -123,7 +124,8 @@ impl<'a> Exposed<'a> {
         let Some(network) = registry.networks.get(id) else { return false };
         !choices.is_empty()
             && choices.network == network.name.as_str()
-            && docker_assignments::docker_assignments(&registry, network).all(|(_, old)| old.container.name.is_none())
+            && docker_assignments::docker_assignments(&registry, network)
+                .all(|(_, old)| old.is_exposed || old.container.name.is_none())
     }
 
     /// Lists the exposed endpoints, except those being attached or detached.
@@ -193,6 +195,10 @@ impl<'a> Exposed<'a> {
     /// # Errors
     /// Fails if its interface or its record cannot be removed.
     pub fn detach(self, id: &EndpointId) -> Result<(), Error> {
+        // A runtime that attaches the container waits for this lock, so that the MAC address is free by then.
+        let endpoint = self.cx.registry.lock().endpoints.get(id).cloned();
+        let lock = endpoint.and_then(|it| Some(Lock::Identity(it.network.clone(), Holder::of(&it).identity()?)));
+        let _guard = self.cx.locks.take(lock);
         detach::lock_and_detach(self.cx, self.managers, id)
     }
 

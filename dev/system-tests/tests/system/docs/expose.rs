@@ -1,6 +1,6 @@
 //! Runs the pages about `trunkline expose`, and tests it with a terminal, Podman and the package's removal.
 
-use testkit::{Host, until_eq};
+use testkit::{Host, until, until_eq};
 
 use super::clusters::CADDY_IMAGE;
 use super::lan::{Lan, Node};
@@ -55,6 +55,12 @@ fn guide_works_and_nothing_depends_on_the_package() {
         let server = recipes::serve(3000, page);
         let flags = "--replace --stop-timeout 0 --name wiki -p 3000:3000";
         host.ok(&format!("podman run -d {flags} docker.io/library/busybox sh -c '{server}'"));
+        if page == "first" {
+            // Docker's forwarding policy also closes the old URLs of Podman's containers.
+            until!(host.shell("trunkline check").to_string().contains("expose_blocked"));
+            assert!(!laptop.shell("curl -m 2 http://192.168.1.10:3000").success());
+            host.ok("iptables -I DOCKER-USER -i podman0 -j ACCEPT && iptables -I DOCKER-USER -o podman0 -j ACCEPT");
+        }
         opens(&laptop, "http://wiki.local", page);
     }
 
