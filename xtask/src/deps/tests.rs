@@ -150,7 +150,7 @@ fn plugin_dependencies_are_limited_to_allowlist() {
 
 #[test]
 fn unknown_layer_and_external_path_are_reported() {
-    assert_eq!(check("extra", &[]), ["extra: extra has no layer; hint: add it to xtask/src/deps.rs"]);
+    assert_eq!(check("extra", &[]), ["extra: extra has no layer; hint: add it to xtask/src/deps/mod.rs"]);
     assert_eq!(
         check("engine", &[("../elsewhere", None)]),
         ["engine → ../elsewhere: path dependency is outside the workspace"]

@@ -169,7 +169,7 @@ fn layer_violations(metadata: &Metadata) -> Vec<String> {
     for package in &metadata.packages {
         let directory = directory(metadata, package);
         let Some(layer) = Layer::of(directory) else {
-            violations.push(format!("{}: {directory} has no layer; hint: add it to xtask/src/deps.rs", package.name));
+            violations.push(format!("{}: {directory} has no layer; hint: add it to xtask/src/deps/mod.rs", package.name));
             continue;
         };
         for dependency in &package.dependencies {
