@@ -32,7 +32,7 @@ for directory in bin sbin lib lib64; do
     [ ! -d usr/$directory ] || ln -s usr/$directory $directory
 done
 
-# The ID matches DNS_ID in frontends/cli/src/plugin.
+# The ID matches DNS_ID in frontends/cli/src/commands/plugin.
 printf 'root:x:0:0::/:/bin/false\ntrunkline-dns:x:65524:65524::/:/bin/false\n' >etc/passwd
 mkdir -p host/run mnt run/docker run/systemd tmp var/lib/trunkline var/lib/trunkline-dns
 ln -s /run var/run

@@ -7,8 +7,13 @@ use std::fs;
 use std::path::Path;
 
 /// The tests of the code that handles findings in general, which use arbitrary codes as examples.
-const GENERIC: [&str; 5] =
-    ["core/model", "core/topology", "engine/src/managers/board", "frontends/cli/src", "frontends/daemon/src/public.rs"];
+const GENERIC: [&str; 5] = [
+    "core/model",
+    "core/topology",
+    "engine/src/managers/board",
+    "frontends/cli/src",
+    "frontends/daemon/src/routes/public.rs",
+];
 
 /// Appends the test code below `path`, without its comments.
 fn read_tests(root: &Path, path: &Path, code: &mut String) {

@@ -131,7 +131,7 @@ pub(crate) enum Error {
     #[error("interrupted")]
     Interrupted { signal: i32 },
     /// `check` found this number of problems.
-    #[error("check found {}", crate::output::count(*.0, "problem"))]
+    #[error("check found {}", crate::text::count(*.0, "problem"))]
     Problems(usize),
 }
 
@@ -175,7 +175,7 @@ impl Error {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => None,
             _ => {
-                let line = crate::output::one_line(&self.to_string());
+                let line = crate::text::one_line(&self.to_string());
                 Some(self.error_code().map(|code| code.annotate(&line)).unwrap_or(line))
             }
         }

@@ -1,62 +1,22 @@
 //! The `trunkline` binary, which contains the daemon, the DNS server and the CLI.
 //!
-//! [`command`] defines the subcommands, each of which has its own module. Most are thin API clients. [`run`] also
-//! spawns the sandbox process itself, so that sandboxes survive a daemon restart.
+//! [`commands`] has a module for each subcommand. Most are thin API clients, which reach the daemon through a
+//! [`session`], and share [`args`] and [`output`]. [`run`] also spawns the sandbox process itself, so that sandboxes
+//! survive a daemon restart.
 
-mod address;
-mod bug_report;
-mod capture;
-mod check;
-mod clock;
-mod cluster;
-mod command;
-mod complete;
-mod daemon;
-mod dns;
-mod document;
-mod endpoint;
-mod endpoint_args;
+mod args;
+mod commands;
 mod error;
-mod events;
-mod exec;
-mod explain;
-mod expose;
-mod filter;
-mod fit;
-mod gc;
-mod help;
-mod host;
-mod install;
-mod listing;
-mod logs;
-mod network;
-mod options;
 mod output;
-mod parent;
-mod peers;
-mod plugin;
-mod policy;
 mod process;
-mod prompt;
-mod ps;
-#[cfg(test)]
-mod reference;
-mod rm;
-mod run;
 mod session;
-mod setup;
-mod stats;
-mod status;
-mod stop;
-mod store;
-mod style;
-mod template;
-mod version;
-mod web;
+mod text;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+
+use crate::commands::{help, run};
 
 /// Keeps a statically linked glibc from loading the host's NSS modules, which are built for another glibc and crash it.
 fn use_builtin_resolver() {
@@ -79,11 +39,11 @@ fn main() -> ExitCode {
     }
 
     // If the shell is requesting completions, this prints them and exits.
-    clap_complete::CompleteEnv::with_factory(command::Cli::command).complete();
+    clap_complete::CompleteEnv::with_factory(commands::Cli::command).complete();
 
-    let cli = command::Cli::from_arg_matches(&help::parse()).unwrap_or_else(|error| error.exit());
+    let cli = commands::Cli::from_arg_matches(&help::parse()).unwrap_or_else(|error| error.exit());
     let exit_code = cli.exit_code_mapper();
-    match command::dispatch(cli) {
+    match commands::dispatch(cli) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             if let Some(line) = error.line() {

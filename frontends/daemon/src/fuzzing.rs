@@ -15,8 +15,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use crate::app::App;
-use crate::response::ApiError;
-use crate::{app, body, public, rootless};
+use crate::http::body;
+use crate::http::response::ApiError;
+use crate::routes;
+use crate::routes::{public, rootless};
 
 /// Returns the error message with control characters replaced, as they are in a response.
 fn error_line(error: ApiError) -> String {
@@ -67,7 +69,7 @@ impl UnprivilegedClient {
         let app = App::new(engine, stopping);
         Ok(Self {
             runtime: Builder::new_current_thread().enable_all().build()?,
-            api: TowerToHyperService::new(app::routes(app.clone())),
+            api: TowerToHyperService::new(routes::api(app.clone())),
             rootless: TowerToHyperService::new(rootless::routes(app.clone(), |uid| {
                 Ok(Account { uid, ..Account::default() })
             })),

@@ -27,6 +27,14 @@ pub(super) fn check(directory: &Path) -> Result<Vec<String>, Error> {
     Ok(violations(&sources).into_iter().map(|violation| format!("engine: {violation}")).collect())
 }
 
+/// Returns a message for each import in `directory` that points up in `order`.
+pub(super) fn check_layers(directory: &Path, order: &[&str]) -> Result<Vec<String>, Error> {
+    let mut sources = Sources::new();
+    read(directory, "", &mut sources)?;
+    let found = layers::violations(&sources, order);
+    Ok(found.into_iter().map(|violation| format!("{}: {violation}", directory.display())).collect())
+}
+
 fn read(directory: &Path, parent: &str, sources: &mut Sources) -> Result<(), Error> {
     let failed = || Error::file("read", directory);
     for entry in fs::read_dir(directory).map_err(failed())? {
@@ -46,7 +54,7 @@ fn read(directory: &Path, parent: &str, sources: &mut Sources) -> Result<(), Err
 }
 
 fn violations(sources: &Sources) -> Vec<String> {
-    let mut found = layers::violations(sources);
+    let mut found = layers::violations(sources, layers::ENGINE);
     for (module, code) in sources {
         for (word, allowed) in RESTRICTED {
             let is_allowed = allowed.iter().any(|outer| format!("{module}::").starts_with(&format!("{outer}::")));

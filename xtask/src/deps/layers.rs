@@ -1,4 +1,4 @@
-//! Enforces the direction of the imports between the engine's top-level modules.
+//! Enforces the direction of the imports between the top-level modules of the engine, the daemon and the command line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
@@ -7,7 +7,7 @@ use std::vec;
 use super::engine::Sources;
 
 /// The engine's top-level modules, from the bottom up. Each may use only those before it.
-const ORDER: [&str; 26] = [
+pub(super) const ENGINE: &[&str] = &[
     // Foundations
     "error",
     "system",
@@ -41,11 +41,32 @@ const ORDER: [&str; 26] = [
     "api",
 ];
 
+/// The daemon's topics, from the bottom up.
+pub(super) const DAEMON: &[&str] = &[
+    "error",
+    "config",
+    "system",
+    "http",
+    "cluster",
+    "dns_feed",
+    "metrics",
+    "runtimes",
+    "app",
+    "diagnosis",
+    "routes",
+    "startup",
+    "fuzzing",
+];
+
+/// The command line's modules, from the bottom up.
+pub(super) const CLI: &[&str] = &["text", "error", "output", "process", "session", "args", "commands", "main"];
+
 type Tokens<'a> = Peekable<vec::IntoIter<&'a str>>;
 
 /// Returns a message for each use of a module that is not below its user.
-pub(super) fn violations(sources: &Sources) -> Vec<String> {
-    let exports = exports(sources.get("lib").map_or("", String::as_str));
+pub(super) fn violations(sources: &Sources, order: &[&str]) -> Vec<String> {
+    let rank = |module: &str| order.iter().position(|known| *known == module);
+    let exports = exports(sources.get("lib").map_or("", String::as_str), order);
 
     let mut found = BTreeSet::new();
     for (module, code) in sources.iter().filter(|(module, _)| *module != "lib") {
@@ -68,15 +89,11 @@ pub(super) fn violations(sources: &Sources) -> Vec<String> {
     found.into_iter().collect()
 }
 
-fn rank(module: &str) -> Option<usize> {
-    ORDER.iter().position(|known| *known == module)
-}
-
 /// Maps each name that `lib.rs` re-exports to the top-level module that defines it.
-fn exports(lib: &str) -> BTreeMap<&str, &str> {
+fn exports<'a>(lib: &'a str, order: &[&str]) -> BTreeMap<&'a str, &'a str> {
     let mut exports = BTreeMap::new();
     for statement in lib.split("pub use ").skip(1) {
-        for path in paths(statement.split(';').next().unwrap_or_default(), &ORDER) {
+        for path in paths(statement.split(';').next().unwrap_or_default(), order) {
             if let [module, .., name] = path[..] {
                 exports.insert(name, module);
             }
@@ -149,7 +166,7 @@ mod tests {
     const LIB: &str = "pub use error::{Error, Kind};\npub use docker::pool::{Pool, PoolRequest};";
 
     fn check(module: &str, code: &str) -> Vec<String> {
-        violations(&Sources::from([("lib".to_owned(), LIB.to_owned()), (module.to_owned(), code.to_owned())]))
+        violations(&Sources::from([("lib".to_owned(), LIB.to_owned()), (module.to_owned(), code.to_owned())]), ENGINE)
     }
 
     #[test]

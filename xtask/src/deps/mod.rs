@@ -143,6 +143,9 @@ pub(crate) fn run() -> Result<(), Error> {
     let mut violations = layer_violations(&metadata);
     violations.extend(unsafe_code(&metadata, |path| fs::read_to_string(path).map_err(Error::file("read", path)))?);
     violations.extend(engine::check(&metadata.workspace_root.join("engine/src"))?);
+    for (directory, order) in [("frontends/daemon/src", layers::DAEMON), ("frontends/cli/src", layers::CLI)] {
+        violations.extend(engine::check_layers(&metadata.workspace_root.join(directory), order)?);
+    }
     if !violations.is_empty() {
         return Err(Error::Rules { violations });
     }
@@ -169,7 +172,8 @@ fn layer_violations(metadata: &Metadata) -> Vec<String> {
     for package in &metadata.packages {
         let directory = directory(metadata, package);
         let Some(layer) = Layer::of(directory) else {
-            violations.push(format!("{}: {directory} has no layer; hint: add it to xtask/src/deps/mod.rs", package.name));
+            violations
+                .push(format!("{}: {directory} has no layer; hint: add it to xtask/src/deps/mod.rs", package.name));
             continue;
         };
         for dependency in &package.dependencies {

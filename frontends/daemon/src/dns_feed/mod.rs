@@ -35,9 +35,11 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task;
 
-use crate::listen::{self, Socket, SocketFile};
-use crate::serve::ACCEPT_BACKOFF;
-use crate::{Error, serve};
+use crate::Error;
+use crate::http::serve;
+use crate::http::serve::ACCEPT_BACKOFF;
+use crate::system::listen;
+use crate::system::listen::{Socket, SocketFile};
 
 /// Maximum number of connected DNS servers. There is normally one, but two can overlap during a restart.
 const MAX_CLIENTS: usize = 4;

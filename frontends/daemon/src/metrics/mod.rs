@@ -19,8 +19,8 @@ use prometheus_client::metrics::histogram::Histogram;
 pub(crate) use scrape::Format;
 use scrape::Scrape;
 
+use crate::cluster::gossip::Membership;
 use crate::dns_feed::Reports;
-use crate::gossip::Membership;
 
 /// Upper bounds of the latency buckets, in seconds. The kernel's part of an attach takes 0.2 ms, and a commit to a
 /// shared store takes several milliseconds.

@@ -1,0 +1,125 @@
+//! Asks the runtimes about the services that no probe can test, because they do not run or have lost their network.
+
+use engine::Outcome;
+use model::view::{EndpointView, Finding};
+use model::{FindingCode, Subject, compose};
+
+use super::{Test, every};
+use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::runtimes::docker::survey::{Listed, StartError};
+
+/// The label with the services that a container needs, such as `vpn:service_started:true,db:service_healthy:false`.
+const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+
+pub(super) const TEST: Test = Test { retry: every(10), ..Test::audit("containers", Scope::Check, run) };
+
+fn run(round: &Round<'_>, _: &str) -> Outcome {
+    let names: Vec<&str> = round.networks().iter().map(|network| network.name.as_str()).collect();
+    if names.is_empty() {
+        return Outcome::NotApplicable;
+    }
+    let all = match round.listing() {
+        Ok(all) => all,
+        Err(error) => return Outcome::Unknown(error.to_string()),
+    };
+
+    let bound = round.app.engine.bound_networks();
+    let chosen = round.app.exposer.as_ref().map(|exposer| exposer.chosen_containers()).unwrap_or_default();
+    let is_managed = |listed: &Listed| {
+        listed.is_on(&bound, &names) || chosen.contains(listed.id()) || endpoint_of(round, listed).is_some()
+    };
+    let mut found = Vec::new();
+    for container in all {
+        let owner = container.network_owner().and_then(|reference| find(all, reference));
+        let successor = owner.or_else(|| replacement(all, container));
+        let is_orphan = container.network_owner().is_some() && successor.is_none() && container.is_running();
+        if !is_managed(container) && !successor.is_some_and(is_managed) && !is_orphan {
+            continue;
+        }
+
+        if !container.is_running() {
+            found.extend(not_running(container));
+        } else if let Some(message) = stranding(container, owner) {
+            // The subject is the endpoint that has the URL, which hides the finding about its closed port.
+            let (object, name) = match endpoint_of(round, container).or_else(|| endpoint_of(round, successor?)) {
+                Some(endpoint) => (Subject::Endpoint, endpoint.name.as_str()),
+                None => (Subject::Container, container.name()),
+            };
+            found.push(Finding::new(FindingCode::SidecarStranded, object, name, message));
+        } else if container.is_unhealthy() {
+            found.push(not_ready(container, "the container's health check fails"));
+        }
+    }
+    Outcome::Audited(found)
+}
+
+fn find<'a>(all: &'a [Listed], reference: &str) -> Option<&'a Listed> {
+    let named = all.iter().find(|other| other.name() == reference);
+    named.or_else(|| all.iter().find(|other| other.id().starts_with(reference)))
+}
+
+/// Returns the container that Compose has created in place of the one whose network `sidecar` shared.
+fn replacement<'a>(all: &'a [Listed], sidecar: &Listed) -> Option<&'a Listed> {
+    sidecar.network_owner()?;
+    let needed = sidecar.label(DEPENDS_ON)?.split(',').filter_map(|entry| entry.split(':').next());
+    all.iter().find(|other| {
+        other.label(compose::PROJECT) == sidecar.label(compose::PROJECT)
+            && other.network_owner().is_none()
+            && needed.clone().any(|service| other.label(compose::SERVICE) == Some(service))
+    })
+}
+
+fn endpoint_of<'a>(round: &'a Round<'_>, container: &Listed) -> Option<&'a EndpointView> {
+    round
+        .local_endpoints()
+        .find(|endpoint| endpoint.container.id.as_ref().is_some_and(|id| id.as_str() == container.id()))
+}
+
+/// Describes a running container that is no longer in the network namespace of its `owner`.
+fn stranding(sidecar: &Listed, owner: Option<&Listed>) -> Option<String> {
+    sidecar.network_owner()?;
+    let own = sidecar.namespace()?;
+    let name = sidecar.name();
+    let Some(owner) = owner else {
+        let fix = recreate(sidecar);
+        return Some(format!("{name} has no network, because it shares that of a removed container; hint: {fix}"));
+    };
+    if owner.namespace()? == own {
+        return None;
+    }
+    Some(format!(
+        "{name} has no network, because it shares the one that {} had before a restart; hint: run `{} restart {name}`",
+        owner.name(),
+        sidecar.runtime
+    ))
+}
+
+fn not_running(container: &Listed) -> Option<Finding> {
+    let Some(StartError { message, is_service, is_disconnected }) = container.start_error() else {
+        return container.is_restarting().then(|| not_ready(container, "the container keeps exiting"));
+    };
+
+    let name = container.name();
+    let hint = if ["port is already allocated", "address already in use"].iter().any(|text| message.contains(text)) {
+        let label = "on a LAN network, replace 80:PORT with the label trunkline.port=PORT";
+        format!("publish another host port ({label}), then {}", recreate(container))
+    } else if is_disconnected || container.recreate_command().is_some() {
+        format!("once the cause is gone, {}", recreate(container))
+    } else {
+        format!("once the cause is gone, run `{} start {name}`", container.runtime)
+    };
+
+    let code = if is_service { FindingCode::ContainerStartFailed } else { FindingCode::ContainerNotReady };
+    let problem =
+        format!("{} could not start the container: {message}; hint: {hint}", container.runtime.product_name());
+    Some(Finding::new(code, Subject::Container, name, problem))
+}
+
+fn not_ready(container: &Listed, problem: &str) -> Finding {
+    let message = format!("{problem}; hint: run `{} logs {}`", container.runtime, container.name());
+    Finding::new(FindingCode::ContainerNotReady, Subject::Container, container.name(), message)
+}
+
+fn recreate(container: &Listed) -> String {
+    container.recreate_command().map_or_else(|| "recreate the container".into(), |command| format!("run `{command}`"))
+}

@@ -1,0 +1,84 @@
+//! Compares Docker's networks with the store.
+
+use std::path::Path;
+use std::time::Duration;
+
+use engine::Outcome;
+use model::view::{Finding, NetworkView};
+use model::{FindingCode, Subject, setup};
+
+use super::{Test, every};
+use crate::app::App;
+use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::runtimes::docker;
+
+/// How long Docker may still list a network that it has asked the plugin to remove.
+const REMOVAL_DELAY: Duration = Duration::from_millis(500);
+
+pub(super) const TEST: Test = Test { retry: every(30), ..Test::audit("Docker networks", Scope::Check, run) };
+
+/// This test does not contact Docker, so every view can afford it.
+pub(super) const PRUNED: Test = Test::audit("pruned networks", Scope::Host, find_pruned);
+
+fn run(round: &Round<'_>, _: &str) -> Outcome {
+    let socket = round.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
+    let Some(socket) = socket else { return Outcome::NotApplicable };
+
+    Outcome::Audited(unknown_docker_networks(round.app, socket))
+}
+
+fn find_pruned(round: &Round<'_>, _: &str) -> Outcome {
+    Outcome::Audited(round.networks().iter().filter_map(|network| pruned(round, network)).collect())
+}
+
+/// Reports a network that `trunkline setup` created in this host's Docker, which no longer has it.
+fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
+    let this = round.hosts().iter().find(|host| host.this)?;
+    let is_expected = network.labels.get(setup::DOCKER_HOST_LABEL)? == this.id.as_str();
+    // Setup runs a check before it creates Docker's network.
+    let is_in_setup = network.endpoints.iter().any(|endpoint| endpoint.name.starts_with(setup::CONTAINER_PREFIX));
+    // Exposed containers do not need Docker's network, so a prune on such a server always removes it.
+    let is_only_exposed =
+        network.kept_addresses.is_empty() && network.endpoints.iter().any(|endpoint| endpoint.exposed.is_some());
+    if !is_expected || is_in_setup || is_only_exposed || round.diagnosis().is_in_docker(&network.id) {
+        return None;
+    }
+
+    // Docker does not see exposed services, so it prunes their network routinely, and they do not miss it.
+    if round.app.engine.exposed().is_only_user(&network.id) {
+        return None;
+    }
+
+    let name = &network.name;
+    let message = format!(
+        "Docker no longer has this network, so its containers cannot start; hint: run `trunkline setup --name {name}` \
+         to restore it, or `trunkline network rm {name}` if you no longer need it"
+    );
+    Some(Finding::new(FindingCode::DockerNetworkMissing, Subject::Network, name, message))
+}
+
+fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {
+    let list = || {
+        let mut networks = docker::plugin_networks(socket);
+        networks.retain(|id, _| app.engine.lacks_runtime_network(id));
+        networks
+    };
+    let suspects = list();
+    if suspects.is_empty() {
+        return Vec::new();
+    }
+    std::thread::sleep(REMOVAL_DELAY);
+
+    let mut found = Vec::new();
+    for (id, name) in list() {
+        if suspects.contains_key(&id) {
+            let problem = format!(
+                "Docker has this network, but the store does not, so its containers cannot start; hint: remove its \
+                 containers, run `docker network rm {name}`, and create them again (with Compose, take the project \
+                 down and up)"
+            );
+            found.push(Finding::new(FindingCode::UnknownDockerNetwork, Subject::Network, name, problem));
+        }
+    }
+    found
+}

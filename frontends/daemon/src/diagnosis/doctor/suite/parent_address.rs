@@ -1,0 +1,66 @@
+//! Notices that the host has lost its own address on a network like that of `trunkline setup`.
+//!
+//! Other parents, such as a VLAN or a second NIC, often have none on purpose.
+
+use std::path::Path;
+
+use engine::Outcome;
+use model::view::{Finding, NetworkView, ParentView};
+use model::{FindingCode, Subject, setup};
+
+use super::Test;
+use crate::diagnosis::doctor::round::{Round, Scope};
+
+pub(super) const TEST: Test = Test::audit("parent address", Scope::Host, run);
+
+fn run(round: &Round<'_>, _: &str) -> Outcome {
+    let mut lans = Vec::from_iter(round.networks());
+    lans.retain(|network| network.settings.dhcp && network.settings.mdns);
+    if lans.is_empty() {
+        return Outcome::NotApplicable;
+    }
+    // The host's audit reports a kernel that cannot be read.
+    let Ok(parents) = round.app.engine.parents() else { return Outcome::NotApplicable };
+
+    lans.retain(|network| has_lost_address(network, &parents));
+    lans.sort_by_key(|network| &network.parent);
+    lans.dedup_by_key(|network| &network.parent);
+    Outcome::Audited(lans.into_iter().map(finding).collect())
+}
+
+fn has_lost_address(network: &NetworkView, parents: &[ParentView]) -> bool {
+    let Some(parent) = parents.iter().find(|parent| parent.name == network.parent) else { return false };
+    if !parent.carrier || parent.subnets.iter().any(|subnet| subnet.addr().is_ipv4()) {
+        return false;
+    }
+
+    // The address may have moved to a bridge, or to another NIC on the same LAN.
+    let mut subnets = parents.iter().flat_map(|other| &other.subnets).filter(|subnet| subnet.addr().is_ipv4());
+    if subnets.any(|subnet| network.subnets.iter().any(|used| used.subnet.prefix == *subnet)) {
+        return false;
+    }
+
+    // An interface is selected automatically because of the host's own route through it.
+    let is_auto = network.options.get("parent").is_some_and(|parent| parent == "auto");
+    if parents.iter().flat_map(|other| &other.gateways).any(|gateway| gateway.is_ipv4()) {
+        return is_auto && !network.endpoints.is_empty();
+    }
+    is_auto || network.labels.contains_key(setup::DOCKER_HOST_LABEL)
+}
+
+fn finding(network: &NetworkView) -> Finding {
+    let NetworkView { name, parent, .. } = network;
+    let restore = if Path::new("/run/NetworkManager/devices").exists() {
+        format!("run `nmcli device connect {parent}`")
+    } else if Path::new("/run/systemd/netif/state").exists() {
+        format!("run `networkctl reconfigure {parent}`")
+    } else {
+        "apply the host's network configuration again".into()
+    };
+    let message = format!(
+        "this host has lost its IPv4 address on {parent}; hint: {restore}; if you are moving {parent} into a bridge or \
+         bond, first stop the containers on {name}"
+    );
+    // The whole host depends on this interface, not only the network.
+    Finding::new(FindingCode::ParentAddressLost, Subject::Link, parent, message)
+}

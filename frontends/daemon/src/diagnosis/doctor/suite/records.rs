@@ -1,0 +1,12 @@
+//! Looks for invalid, missing and orphaned records in the store.
+
+use engine::{Outcome, test_names};
+
+use super::{Test, every};
+use crate::diagnosis::doctor::round::{Round, Scope};
+
+pub(super) const TEST: Test = Test { retry: every(60), ..Test::audit(test_names::RECORDS, Scope::Store, run) };
+
+fn run(round: &Round<'_>, _: &str) -> Outcome {
+    super::audited("store", round.diagnosis().audit_records())
+}

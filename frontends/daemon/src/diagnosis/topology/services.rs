@@ -1,0 +1,111 @@
+//! Lists the services of a standalone host.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use expose::view::{ExposeReport, ExposeState};
+use kernel::Namespace;
+use model::DriverKind;
+use model::view::{KeptFor, NetworkView};
+use topology::{Service, ServiceState};
+
+use super::report;
+use crate::app::App;
+use crate::app::topology_cache::{Listeners, States};
+
+const STATES_LIFETIME: Duration = Duration::from_secs(2);
+const LISTENERS_LIFETIME: Duration = Duration::from_secs(5);
+/// The most containers whose sockets are read. For each, the kernel walks its whole connection table.
+const MAX_INSPECTED: usize = 64;
+
+/// Returns the services on `networks`, or none in a cluster.
+pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
+    if app.is_clustered() {
+        return Vec::new();
+    }
+    let lans: Vec<&NetworkView> =
+        networks.iter().filter(|it| it.driver != DriverKind::Overlay && !it.internal).collect();
+    let version = report::event_count(&app.engine);
+    let listeners = app.topology.listeners.get(version, || (read_listeners(&lans), LISTENERS_LIFETIME));
+
+    let mut services = Vec::new();
+    let exposed = app.exposer.as_ref().and_then(|exposer| exposer.followed());
+    let mut detached = detached(app, &lans, exposed.as_ref());
+    for network in lans {
+        for endpoint in &network.endpoints {
+            let own = listeners.get(&endpoint.id).map(Vec::as_slice).unwrap_or_default();
+            let service = Service::attached(network, endpoint, own);
+            // An exposed address outlasts its container, so the runtime's list decides.
+            let mut rows = exposed.iter().flat_map(|report| &report.services);
+            match rows.find(|row| endpoint.exposed.is_some() && row.address == service.address).map(|row| row.state) {
+                Some(ExposeState::Stopped) => {
+                    services.push(Service { state: ServiceState::Stopped, open: Vec::new(), ..service })
+                }
+                Some(ExposeState::Removed) => {}
+                _ => services.push(service),
+            }
+            detached.remove(&endpoint.name);
+        }
+    }
+    services.extend(detached.into_values());
+
+    if !services.is_empty() {
+        let states = app.topology.states.get(version, || (read_states(app), STATES_LIFETIME));
+        for service in &mut services {
+            service.state = states.get(&service.name).copied().unwrap_or(service.state);
+        }
+    }
+    services
+}
+
+/// Asks the runtimes. `check` reports one that does not respond.
+fn read_states(app: &App) -> States {
+    let is_requested = false;
+    let listing = app.containers(is_requested).unwrap_or_default();
+    listing.iter().filter_map(|container| Some((container.name().to_owned(), container.unusual_state()?))).collect()
+}
+
+/// Reads the sockets of the containers that have a name but no web port, such as a Pi-hole without `ports`.
+fn read_listeners(lans: &[&NetworkView]) -> Listeners {
+    let named = lans.iter().flat_map(|network| &network.endpoints).filter(|it| !it.mdns_names.is_empty());
+    let mut listeners = Listeners::new();
+    for endpoint in named.filter(|it| it.web_port.is_none() && it.exposed.is_none()).take(MAX_INSPECTED) {
+        if let Ok(namespace) = Namespace::open(&endpoint.path, Some(endpoint.namespace.inode))
+            && let Ok(sockets) = probe::path::liveness::tcp_listeners(&namespace)
+        {
+            listeners.insert(endpoint.id.clone(), sockets);
+        }
+    }
+    listeners
+}
+
+/// Returns the containers for which an address is kept, and those that are waiting to be exposed, by name.
+fn detached(app: &App, lans: &[&NetworkView], exposed: Option<&ExposeReport>) -> BTreeMap<String, Service> {
+    let mut services = BTreeMap::new();
+    let all_kept = || lans.iter().flat_map(|network| &network.kept_addresses);
+    for kept in all_kept() {
+        if let (KeptFor::Stopped, Some(name)) = (kept.reason, &kept.name) {
+            let service = Service::detached(name.clone(), ServiceState::Stopped);
+            services.insert(name.clone(), Service { address: Some(kept.address), ..service });
+        }
+    }
+
+    let Some(report) = exposed.filter(|report| report.warnings.is_empty()) else { return services };
+
+    // The address of an exposed container is kept after its removal too, so the runtime's list decides.
+    for name in app.engine.exposed().choices().unwrap_or_default().containers.values() {
+        services.remove(name);
+    }
+    for chosen in report.services.iter().filter(|row| row.address.is_none()).cloned() {
+        let state = match chosen.state {
+            ExposeState::Stopped => ServiceState::Stopped,
+            ExposeState::Pending => ServiceState::NotReady,
+            ExposeState::Failed => ServiceState::Problem,
+            _ => continue,
+        };
+        let address = all_kept().find(|kept| kept.name.as_ref() == Some(&chosen.container)).map(|kept| kept.address);
+        let service = Service::detached(chosen.container.clone(), state);
+        services.insert(chosen.container, Service { lan_name: chosen.name, url: chosen.url, address, ..service });
+    }
+    services
+}

@@ -1,0 +1,129 @@
+//! Lists the containers of Docker and Podman for `check` and `status`, including those that have no endpoint.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use engine::BoundNetwork;
+use model::{Runtime, compose};
+use topology::ServiceState;
+
+use crate::runtimes::docker::client::Client;
+use crate::runtimes::docker::objects::{ContainerDetails, ContainerSummary};
+use crate::runtimes::docker::{describe, recreate, starting};
+
+/// A container in its runtime's listing.
+pub(crate) struct Listed {
+    pub(crate) runtime: Runtime,
+    summary: ContainerSummary,
+    socket: PathBuf,
+}
+
+/// The failure of a container's last start.
+pub(crate) struct StartError {
+    pub(crate) message: String,
+    /// Whether the container is meant to keep running, unlike what a failed `docker run` leaves behind.
+    pub(crate) is_service: bool,
+    /// Whether the runtime has removed its networks, as Docker 29 does after a failed `Join`.
+    pub(crate) is_disconnected: bool,
+}
+
+/// Lists the containers of the runtimes with these sockets. Fails if one of them does not respond.
+pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> io::Result<Vec<Listed>> {
+    let mut found = Vec::new();
+    for (runtime, socket) in [(Runtime::Docker, docker), (Runtime::Podman, podman)] {
+        let Some(socket) = socket else { continue };
+        let all = true;
+        match Client::new(socket.clone()).containers(all) {
+            Ok(listed) => {
+                found.extend(listed.into_iter().map(|summary| Listed { runtime, summary, socket: socket.clone() }));
+            }
+            Err(error) if describe::is_timeout(&error) => {
+                return Err(io::Error::other(format!("{} does not respond", runtime.product_name())));
+            }
+            Err(error) => tracing::debug!(%runtime, %error, "failed to get containers from their runtime"),
+        }
+    }
+    found.sort_by(|a, b| a.name().cmp(b.name()));
+    Ok(found)
+}
+
+impl Listed {
+    pub(crate) fn id(&self) -> &str {
+        &self.summary.id
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.summary.name().unwrap_or(self.id())
+    }
+
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        self.summary.labels.get(key).map(String::as_str)
+    }
+
+    pub(crate) fn recreate_command(&self) -> Option<String> {
+        recreate::command(self.runtime, &self.summary.labels)
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(self.summary.state.as_str(), "running" | "paused")
+    }
+
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.summary.state == "restarting"
+    }
+
+    /// Returns the runtime's state of a service, unless it simply runs or was stopped.
+    pub(crate) fn unusual_state(&self) -> Option<ServiceState> {
+        // These codes follow `docker stop`, and the signals INT, KILL and TERM.
+        let is_orderly = ["(0)", "(130)", "(137)", "(143)"].iter().any(|code| self.summary.status.contains(code));
+        match self.summary.state.as_str() {
+            "restarting" => Some(ServiceState::Restarting),
+            "paused" => Some(ServiceState::Paused),
+            "exited" | "stopped" | "dead" if !is_orderly => Some(ServiceState::Exited),
+            "running" if self.is_unhealthy() => Some(ServiceState::Unhealthy),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        self.summary.status.ends_with("(unhealthy)")
+    }
+
+    /// Returns the name or ID of the container whose network this one shares.
+    pub(crate) fn network_owner(&self) -> Option<&str> {
+        self.summary.host_config.network_mode.strip_prefix("container:")
+    }
+
+    /// Returns whether the container uses one of Docker's `bound` networks, or Podman's with these `names`.
+    pub(crate) fn is_on(&self, bound: &[BoundNetwork], names: &[&str]) -> bool {
+        let mut keys = self.summary.network_settings.networks.keys().chain([&self.summary.host_config.network_mode]);
+        match self.runtime {
+            Runtime::Docker => keys.any(|key| starting::refers_to_any(key, bound)),
+            _ => keys.any(|key| names.contains(&key.as_str())),
+        }
+    }
+
+    pub(crate) fn start_error(&self) -> Option<StartError> {
+        let details = self.inspect()?;
+        if details.is_running() || details.state.error.is_empty() {
+            return None;
+        }
+        Some(StartError {
+            message: model::split_hint(&details.state.error).0.replace(char::is_control, " "),
+            is_service: details.host_config.restarts() || self.label(compose::ONE_OFF) == Some("False"),
+            is_disconnected: details.network_settings.networks.is_empty() && self.network_owner().is_none(),
+        })
+    }
+
+    /// Returns the inode of the container's network namespace, if it is running.
+    pub(crate) fn namespace(&self) -> Option<u64> {
+        let pid = self.inspect()?.state.pid;
+        Some(fs::metadata(format!("/proc/{pid}/ns/net")).ok()?.ino())
+    }
+
+    /// Returns `None` if the container has been removed or is being started, in which case it has nothing to report.
+    fn inspect(&self) -> Option<ContainerDetails> {
+        Client::new(self.socket.clone()).container(self.id()).ok()
+    }
+}

@@ -1,0 +1,175 @@
+//! Serves `trunkline expose`. Requests change the stored choices, and `sync` then makes the endpoints match.
+
+mod listeners;
+mod report;
+mod request;
+mod sync;
+mod taken_names;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use engine::Engine;
+use expose::view::ExposeReport;
+use expose::{Choices, Container, Situation};
+use model::{EndpointId, Runtime};
+use parking_lot::Mutex;
+
+use self::listeners::Listeners;
+use crate::runtimes::docker::inventory::Inventory;
+use crate::{Config, Error};
+
+/// How long a command waits for each response of a runtime, which can be busy unpacking an image.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the background thread and diagnoses wait, which can go on without the response.
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state that requests share with the background thread.
+#[derive(Debug)]
+pub(crate) struct Exposer {
+    engine: Arc<Engine>,
+    sockets: Vec<(Runtime, PathBuf)>,
+    /// Held while the choices are read, changed and saved.
+    saving: Mutex<()>,
+    progress: Mutex<Progress>,
+    listeners: Mutex<Listeners>,
+    thread: OnceLock<Thread>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The latest list of the background thread, while it follows the runtimes.
+    listing: Option<Listing>,
+    /// The services whose endpoint is being changed.
+    busy: BTreeSet<String>,
+    /// The failed attempts, by service.
+    failures: BTreeMap<String, Failure>,
+    /// When the endpoints that may still be probing their names were changed, by service.
+    changed_at: BTreeMap<String, Instant>,
+    /// Since when each endpoint has had no running container.
+    idle_since: BTreeMap<EndpointId, Instant>,
+    is_stopping: bool,
+}
+
+#[derive(Debug)]
+struct Failure {
+    message: String,
+    attempts: u32,
+    retry_at: Instant,
+}
+
+/// The containers of all runtimes.
+#[derive(Debug, Clone, Default)]
+struct Listing {
+    containers: Vec<Container>,
+    /// The runtimes that have listed their containers.
+    known: BTreeSet<Runtime>,
+    /// The IDs of the containers whose current state is unknown.
+    unread: BTreeSet<String>,
+    /// A message for each running runtime that has not.
+    problems: Vec<String>,
+}
+
+impl Listing {
+    fn add(&mut self, inventory: &Inventory, result: std::io::Result<()>) {
+        self.unread.extend(inventory.unread().iter().cloned());
+        if let Some(containers) = inventory.containers() {
+            self.containers.extend(containers);
+            self.known.insert(inventory.runtime);
+        } else if let Err(error) = result
+            && error.kind() != std::io::ErrorKind::ConnectionRefused
+        {
+            let runtime = inventory.runtime;
+            let hint = format!("check that `{runtime} ps` works");
+            self.problems
+                .push(format!("failed to list {}'s containers: {error}; hint: {hint}", runtime.product_name()));
+        }
+    }
+}
+
+/// Starts following the runtimes. That ends when the second value is dropped.
+pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> Result<(Arc<Exposer>, sync::Running), Error> {
+    let mut sockets = Vec::new();
+    for (runtime, socket) in [(Runtime::Docker, &config.docker_socket), (Runtime::Podman, &config.podman_socket)] {
+        sockets.extend(socket.clone().map(|socket| (runtime, socket)));
+    }
+
+    let exposer = Exposer {
+        engine,
+        sockets,
+        saving: Mutex::default(),
+        progress: Mutex::default(),
+        listeners: Mutex::default(),
+        thread: OnceLock::new(),
+    };
+    let exposer = Arc::new(exposer);
+    let running = sync::start(Arc::clone(&exposer)).map_err(crate::system::process::server_error("start a thread"))?;
+    Ok((exposer, running))
+}
+
+impl Exposer {
+    /// Describes all containers. Asks the runtimes only if the background thread does not follow them, and then waits up
+    /// to `timeout` for each response.
+    pub(crate) fn list(&self, timeout: Duration) -> Result<ExposeReport, engine::Error> {
+        let is_complete = |listing: &Listing| {
+            self.inventories(timeout).iter().all(|it| listing.known.contains(&it.runtime) || !it.is_running())
+        };
+        let followed = self.progress.lock().listing.clone();
+        let listing = followed.filter(is_complete).unwrap_or_else(|| self.read_runtimes(timeout));
+        let situation = self.situation(self.engine.exposed().choices()?, &listing);
+        Ok(self.report(&situation, &listing, |_| true))
+    }
+
+    /// Describes all containers if the background thread follows them.
+    pub(crate) fn followed(&self) -> Option<ExposeReport> {
+        let listing = self.progress.lock().listing.clone()?;
+        Some(self.report(&self.situation(self.engine.exposed().choices().ok()?, &listing), &listing, |_| true))
+    }
+
+    /// Returns the situation as the background thread knows it, without contacting the runtimes.
+    pub(crate) fn known_situation(&self) -> Option<Situation> {
+        let listing = self.progress.lock().listing.clone()?;
+        Some(self.situation(self.engine.exposed().choices().ok()?, &listing))
+    }
+
+    /// Plans the services of `listing` under `choices`.
+    fn situation(&self, choices: Choices, listing: &Listing) -> Situation {
+        let exposed = self.engine.exposed();
+        let idle: BTreeMap<_, _> =
+            self.progress.lock().idle_since.iter().map(|(id, since)| (id.clone(), since.elapsed())).collect();
+        let mut lan = exposed.lan(&choices.network);
+        lan.listeners = self.listeners.lock().current(&listing.containers, &lan, !idle.is_empty());
+
+        Situation {
+            services: expose::plan(&listing.containers, &choices, &lan),
+            endpoints: exposed.endpoints(),
+            known: listing.known.clone(),
+            unread: listing.unread.clone(),
+            choices,
+            lan,
+            idle,
+        }
+    }
+
+    fn inventories(&self, timeout: Duration) -> Vec<Inventory> {
+        self.sockets.iter().map(|(runtime, socket)| Inventory::new(*runtime, socket.clone(), timeout)).collect()
+    }
+
+    fn read_runtimes(&self, timeout: Duration) -> Listing {
+        let mut listing = Listing::default();
+        for mut inventory in self.inventories(timeout).into_iter().filter(Inventory::is_running) {
+            let result = inventory.read_all();
+            listing.add(&inventory, result);
+        }
+        listing
+    }
+
+    fn wake(&self) {
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Handles the requests that change which services are exposed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use expose::view::{ExposeReport, ExposeRequest};
+use expose::{Choices, Decision, Situation};
+use model::mdns::SUFFIX;
+use model::{ErrorCode, Runtime};
+
+use super::taken_names::TakenName;
+use super::{Exposer, Listing, SHORT_TIMEOUT, report};
+use crate::http::response::ApiError;
+
+impl Exposer {
+    /// Applies `request`, and describes the services that it concerns. The runtimes get `timeout` for each response.
+    pub(crate) fn change(&self, mut request: ExposeRequest, timeout: Duration) -> Result<ExposeReport, ApiError> {
+        let exposed = self.engine.exposed();
+        let is_reset = request.all && request.undo;
+        let listing = self.read_runtimes(if is_reset { SHORT_TIMEOUT } else { timeout });
+        if request.all
+            && !request.undo
+            && listing.containers.is_empty()
+            && let Some(problem) = listing.problems.first()
+        {
+            return Err(unavailable(problem));
+        }
+
+        let _saving = self.saving.lock();
+        let stored = match exposed.choices() {
+            // This is the way out if the record is damaged.
+            Err(_) if is_reset => Choices::default(),
+            choices => choices?,
+        };
+        let network = request.network.take().unwrap_or_else(|| stored.network.clone());
+        let network = match exposed.network(&network) {
+            Ok(found) => found.name.to_string(),
+            Err(_) if request.undo => stored.network.clone(),
+            Err(error) if request.dry_run && error.code() == ErrorCode::NetworkNotFound => network,
+            Err(error) => return Err(error.into()),
+        };
+
+        let before = self.situation(Choices { network, ..stored }, &listing);
+        let (choices, concerned) =
+            before.choices.apply(&request, &listing.containers, &before.lan).map_err(|it| rejection(&it, &listing))?;
+        let mut after = self.situation(choices, &listing);
+        if request.undo {
+            return self.undo(&before, after, &listing, request.dry_run);
+        }
+
+        for TakenName { service, name, owner } in self.taken_names(&after, &concerned) {
+            if request.url.name.is_some() {
+                let message =
+                    format!("{name}{SUFFIX} is already in use by the device at {owner}; hint: choose another name");
+                return Err(ApiError::invalid(message).with_code(ErrorCode::InvalidArgument));
+            }
+            after.choices.remember_taken(&service, &name);
+        }
+        let after = self.situation(after.choices, &listing);
+
+        if !request.dry_run {
+            exposed.save(&after.choices)?;
+            self.progress.lock().failures.retain(|key, _| !concerned.contains(key));
+            self.wake();
+        }
+        let report = self.report(&after, &listing, |key| concerned.contains(key));
+        Ok(ExposeReport { undo: undo_arguments(&before, &after), ..report })
+    }
+
+    /// Removes the addresses that `after` no longer has, and describes what their services had.
+    fn undo(
+        &self,
+        before: &Situation,
+        mut after: Situation,
+        listing: &Listing,
+        is_dry_run: bool,
+    ) -> Result<ExposeReport, ApiError> {
+        let exposed = self.engine.exposed();
+        let chosen = chosen_keys(before);
+        let was_exposed = |key: &str| chosen.contains(key) || before.endpoint(key).is_some();
+        let undone = self.report(before, listing, |key| was_exposed(key) && after.is_undone(key));
+        let report = ExposeReport { all: after.choices.all, ..undone };
+        if is_dry_run {
+            return Ok(report);
+        }
+
+        let mut released = before.choices.clone();
+        released.remember_containers(&after.endpoints);
+        released.containers.retain(|key, _| after.is_undone(key));
+        after.choices.containers.retain(|key, _| !released.containers.contains_key(key));
+        exposed.save(&after.choices)?;
+        self.wake();
+
+        for (key, name) in &released.containers {
+            if let Some(endpoint) = after.endpoint(key) {
+                exposed.detach(&endpoint.id)?;
+            }
+            exposed.release(name);
+        }
+        Ok(report)
+    }
+}
+
+/// Returns the services and the ports of the host that are to be exposed.
+fn chosen_keys(Situation { services, choices, lan, .. }: &Situation) -> BTreeSet<String> {
+    let ports = expose::named_ports(services, choices, lan).into_iter().map(|port| port.target.exposed.service);
+    let chosen = services.iter().filter(|service| service.decision == Decision::Expose);
+    chosen.map(|service| service.container.key()).chain(ports).collect()
+}
+
+/// Returns the arguments of `--undo` that remove what `--all` has added, and leave the earlier choices alone.
+fn undo_arguments(before: &Situation, after: &Situation) -> Vec<String> {
+    if before.choices.all || !after.choices.all {
+        return Vec::new();
+    }
+    if before.choices.is_empty() {
+        return vec!["--all".to_owned()];
+    }
+    chosen_keys(after).difference(&chosen_keys(before)).cloned().collect()
+}
+
+fn unavailable(problem: &str) -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, problem).with_code(ErrorCode::RuntimeUnavailable)
+}
+
+fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
+    match (error, report::warnings(listing).first()) {
+        (expose::Error::NotFound(_), Some(problem)) => unavailable(problem),
+        (expose::Error::NotFound(_), None) => {
+            let has_podman = listing.known.contains(&Runtime::Podman);
+            let podman = if has_podman { "" } else { "; those of Podman need `systemctl enable --now podman.socket`" };
+            ApiError::new(StatusCode::NOT_FOUND, format!("{error}{podman}")).with_code(ErrorCode::EndpointNotFound)
+        }
+        (expose::Error::Misspelled(..), _) => {
+            ApiError::new(StatusCode::NOT_FOUND, error.to_string()).with_code(ErrorCode::EndpointNotFound)
+        }
+        (expose::Error::Invalid(_), _) => ApiError::invalid(error.to_string()).with_code(ErrorCode::InvalidArgument),
+    }
+}
