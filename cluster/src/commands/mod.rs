@@ -134,6 +134,9 @@ impl Cluster {
 
     /// Returns the [credential](model::Host::credential) that the next engine must publish, or `None` on a standalone
     /// host. Call this after [`Cluster::resume`].
+    ///
+    /// # Errors
+    /// Fails if this host's certificate cannot be read or created.
     pub fn credential(&self) -> Result<Option<String>> {
         match self.node.lock().as_ref() {
             Some(node) => Ok(Some(node.state().host.serial.to_string())),
@@ -160,6 +163,9 @@ impl Cluster {
     }
 
     /// Starts serving queries with `service` if the store is shared, and the background threads of a managed cluster.
+    ///
+    /// # Errors
+    /// Fails if the cluster's port cannot be opened, or a thread cannot be started.
     pub fn start(&self, engine: &Arc<Engine>, service: impl Service) -> Result<()> {
         *self.queries.lock() = queries::start(self, engine, Box::new(service))?;
 
@@ -216,6 +222,9 @@ impl Cluster {
 
     /// Has the cluster remove this host, and starts returning to standalone mode. With `force`, the host leaves even
     /// if the cluster cannot be reached.
+    ///
+    /// # Errors
+    /// Fails if this host is not in a cluster, another change is under way, or the cluster does not remove it.
     pub fn leave(&self, force: bool) -> Result<Outcome> {
         self.switch_after(|node| {
             let node = node.ok_or_else(not_joined)?;

@@ -112,8 +112,15 @@ pub struct Refusal {
 enum Phase {
     /// Waiting for offers (SELECTING).
     Discovering,
-    /// Requesting an address from the given server (REQUESTING), or a previous one from any server (REBOOTING).
-    Requesting(Ipv4Addr, Option<Ipv4Addr>),
+    /// Requesting an address from one server (REQUESTING).
+    Requesting {
+        address: Ipv4Addr,
+        server: Ipv4Addr,
+    },
+    /// Requesting a previous address from any server (REBOOTING).
+    Rebooting {
+        address: Ipv4Addr,
+    },
     Done(Outcome),
 }
 
@@ -147,8 +154,8 @@ impl Exchange {
     /// Starts an exchange. `xid` must be random because it sets both the transaction ID and the retransmission jitter.
     pub fn new(client: LeaseClient, goal: Goal, xid: u32, started_at: Timestamp, timeout: Duration) -> Self {
         let phase = match goal {
-            Goal::Extend(address) | Goal::Confirm { address, .. } => Phase::Requesting(address, None),
-            Goal::Reclaim { address, server } => Phase::Requesting(address, Some(server)),
+            Goal::Extend(address) | Goal::Confirm { address, .. } => Phase::Rebooting { address },
+            Goal::Reclaim { address, server } => Phase::Requesting { address, server },
             Goal::Discover | Goal::Obtain(_) => Phase::Discovering,
         };
 
@@ -213,7 +220,7 @@ impl Exchange {
         }
 
         let is_discovering = self.phase == Phase::Discovering;
-        if !is_discovering && !matches!(self.phase, Phase::Requesting(_, Some(server)) if server != reply.server) {
+        if !is_discovering && !matches!(self.phase, Phase::Requesting { server, .. } if server != reply.server) {
             return;
         }
         let Some(offer) = self.validate(reply, now) else { return };
@@ -231,7 +238,7 @@ impl Exchange {
             _ => offer.address.addr(),
         };
 
-        let request = Phase::Requesting(address, Some(offer.server));
+        let request = Phase::Requesting { address, server: offer.server };
         if is_discovering {
             self.enter_phase(request, now);
         } else {
@@ -256,7 +263,7 @@ impl Exchange {
         }
 
         match (&self.phase, &self.goal) {
-            (Phase::Requesting(_, None), Goal::Confirm { server, .. }) => {
+            (Phase::Rebooting { .. }, Goal::Confirm { server, .. }) => {
                 // Another server must not win by responding first, but it may have replaced the lease's own.
                 if reply.server != *server {
                     self.timeout = self.timeout.max(now + INITIAL_RETRY_TIMEOUT + FALLBACK_DELAY);
@@ -264,12 +271,12 @@ impl Exchange {
                 }
                 self.enter_phase(Phase::Discovering, now);
             }
-            (Phase::Requesting(_, None), _) => self.timeout = self.timeout.min(now + NAK_GRACE),
+            (Phase::Rebooting { .. }, _) => self.timeout = self.timeout.min(now + NAK_GRACE),
             // Some servers reject any request that follows no offer, so this DHCPNAK is not a refusal of the address.
-            (Phase::Requesting(..), Goal::Reclaim { .. }) if !self.has_offer => {
+            (Phase::Requesting { .. }, Goal::Reclaim { .. }) if !self.has_offer => {
                 self.enter_phase(Phase::Discovering, now);
             }
-            (Phase::Requesting(_, Some(server)), goal) if reply.server == *server => {
+            (Phase::Requesting { server, .. }, goal) if reply.server == *server => {
                 if let Goal::Reclaim { address, .. } = goal {
                     self.goal = Goal::Obtain(Some(*address));
                 }
@@ -292,14 +299,14 @@ impl Exchange {
                 Some((server, reason)) => Outcome::Rejected { server, reason },
                 None => Outcome::TimedOut(self.unusable.take()),
             });
-        } else if matches!(self.phase, Phase::Requesting(_, Some(_)))
+        } else if matches!(self.phase, Phase::Requesting { .. })
             && now >= self.next_send
             && self.attempts >= MAX_REQUEST_ATTEMPTS
         {
             // The server stopped responding, and would win a new discovery again if it is the fastest.
             let next = self.runner_up.take().unwrap_or(Phase::Discovering);
             self.enter_phase(next, now);
-        } else if matches!((&self.phase, &self.goal), (Phase::Requesting(_, None), Goal::Confirm { .. }))
+        } else if matches!((&self.phase, &self.goal), (Phase::Rebooting { .. }, Goal::Confirm { .. }))
             && now >= self.next_send
             && self.attempts > 0
         {
@@ -314,7 +321,7 @@ impl Exchange {
             self.policy.subnets.clear();
             self.policy.allow_other_subnets = false;
             self.has_offer = true;
-            self.enter_phase(Phase::Requesting(offer.address.addr(), Some(offer.server)), now);
+            self.enter_phase(Phase::Requesting { address: offer.address.addr(), server: offer.server }, now);
         }
     }
 
@@ -331,17 +338,20 @@ impl Exchange {
         self.attempts += 1;
 
         match (&self.phase, &self.goal) {
-            (Phase::Requesting(address, server), _) => {
-                if self.requested.is_none_or(|(known, _)| known != *address) {
-                    self.requested = Some((*address, now));
-                }
-                request::request(&self.client, header, *address, *server)
-            }
+            (&Phase::Requesting { address, server }, _) => self.request(now, header, address, Some(server)),
+            (&Phase::Rebooting { address }, _) => self.request(now, header, address, None),
             (_, Goal::Obtain(Some(address)) | Goal::Confirm { address, .. } | Goal::Reclaim { address, .. }) => {
                 request::discover(&self.client, header, Some(*address))
             }
             _ => request::discover(&self.client, header, None),
         }
+    }
+
+    fn request(&mut self, now: Duration, header: Header, address: Ipv4Addr, server: Option<Ipv4Addr>) -> Vec<u8> {
+        if self.requested.is_none_or(|(known, _)| known != address) {
+            self.requested = Some((address, now));
+        }
+        request::request(&self.client, header, address, server)
     }
 }
 

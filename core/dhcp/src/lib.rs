@@ -5,6 +5,24 @@
 //!
 //! Leases are extended with INIT-REBOOT requests. The reply to a normal renewal is unicast to the leased address (RFC
 //! 2131 section 4.1), so it would reach the container, and the daemon cannot always observe it.
+//!
+//! # Example
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use model::{LeaseClient, MacAddr, Timestamp};
+//! use trunkline_dhcp::{Action, Exchange, Goal, Outcome, StateMachine};
+//!
+//! let mac = MacAddr([2, 0, 0, 0, 0, 7]);
+//! let timeout = Duration::from_secs(10);
+//! let mut exchange = Exchange::new(LeaseClient::new(mac, mac), Goal::Obtain(None), 0x1234, Timestamp(0), timeout);
+//!
+//! // The caller sends the frame, and passes what arrives during the wait to `handle_frame`.
+//! assert!(matches!(exchange.poll(Duration::ZERO), Action::Send(_)));
+//! assert!(matches!(exchange.poll(Duration::ZERO), Action::Wait(_)));
+//! assert_eq!(exchange.poll(timeout), Action::Done(Outcome::TimedOut(None)));
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,20 @@
 //!
 //! This crate performs no I/O. Given a [`Query`] and its client, [`reply`] either builds a response from the [`Table`]
 //! or directs the caller to forward the query upstream. `frontends/dns` owns the sockets.
+//!
+//! # Example
+//!
+//! ```
+//! use trunkline_dns_core::{Query, address_response, answered_addresses, mdns};
+//!
+//! let datagram = mdns::one_shot_query("web", false).unwrap();
+//! let Ok(query) = Query::parse(&datagram, false) else { panic!("the query is invalid") };
+//!
+//! let addresses = vec!["192.168.1.50".parse()?];
+//! let response = address_response(&query, Some(addresses.clone())).unwrap();
+//! assert_eq!(answered_addresses(&response), addresses);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

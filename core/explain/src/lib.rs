@@ -12,6 +12,25 @@
 //! `destination` finds the addresses of a name, `several` combines their results, and `containers` asks the runtimes.
 //! `lan` takes the place of a device on the LAN and resolves `.local` names, and `web` tests the server behind a URL.
 //! `multicast` handles broadcast and multicast destinations, without a probe. See `design/diagnosis.md`.
+//!
+//! # Example
+//!
+//! ```
+//! use model::web::Scheme;
+//! use trunkline_explain::Url;
+//! use trunkline_explain::browser::{Reception, Visit};
+//! use trunkline_explain::query::{Action, Answer, WebResponse};
+//!
+//! // The caller performs each action. This one stands for a server that accepts only its address.
+//! let act = |action| {
+//!     let Action::Browse { host, .. } = action else { return None };
+//!     let status = if host == "192.168.1.10:8080" { 200 } else { 400 };
+//!     Some(Answer::Web(WebResponse::Http { status, location: None }))
+//! };
+//! let visit = Visit { url: Url::new(Scheme::Http, "cloud.local", 80), server: "192.168.1.10:8080".parse()? };
+//! assert!(matches!(visit.run(act), Some(Reception::NameRejected(_))));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -3,6 +3,30 @@
 //! [`plan()`] takes the [`Container`]s and the user's [`Choices`], and returns a [`Service`] for each container. It
 //! guesses the web port (`ports`) and the name (`names`) from the configuration alone, and never probes.
 //! [`changes()`] compares the result with the existing endpoints. See `design/expose.md`.
+//!
+//! # Example
+//!
+//! ```
+//! use trunkline_expose::{Choices, Container, Lan, Namespace, plan};
+//!
+//! let gitea = Container {
+//!     runtime: model::Runtime::Docker,
+//!     id: "4f1c".into(),
+//!     name: "gitea".into(),
+//!     image: "gitea/gitea".into(),
+//!     labels: [].into(),
+//!     pid: Some(812),
+//!     namespace: Namespace::Own,
+//!     net_admin: false,
+//!     networks: [].into(),
+//!     published: vec!["2222:22".parse()?, "3000:3000".parse()?],
+//!     declared: [].into(),
+//! };
+//! let services = plan(&[gitea], &Choices { all: true, ..Choices::default() }, &Lan::default());
+//! assert_eq!(services[0].names, ["gitea"]);
+//! assert_eq!(services[0].web.map(|web| web.port), Some(3000));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

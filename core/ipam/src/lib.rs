@@ -10,6 +10,20 @@
 //!   uses a rotating cursor.
 //! - An IPv6 /127 has two usable addresses, and a /128 has one.
 //! - Networks can have overlapping subnets and share gateways and auxiliary addresses.
+//!
+//! # Example
+//!
+//! ```
+//! use trunkline_ipam::{AddressSpace, Family, PoolSpec};
+//!
+//! let mut space = AddressSpace::new();
+//! space.add_network("link", &[PoolSpec::new("10.0.0.0/30".parse()?)])?;
+//!
+//! assert_eq!(space.claim_dynamic(&"link", Family::Ipv4)?.cidr().to_string(), "10.0.0.1/30");
+//! assert_eq!(space.claim_dynamic(&"link", Family::Ipv4)?.cidr().to_string(), "10.0.0.2/30");
+//! assert!(space.claim_dynamic(&"link", Family::Ipv4).is_err());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

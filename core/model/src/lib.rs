@@ -2,6 +2,17 @@
 //!
 //! Frontends parse user input into these types, the engine operates on them, and the store persists them. This crate
 //! performs no I/O and does not read the clock.
+//!
+//! # Example
+//!
+//! ```
+//! use trunkline_model::{PortProtocol, PublishedPorts};
+//!
+//! let ports: PublishedPorts = "5353:53/udp".parse()?;
+//! assert_eq!((ports.host, ports.endpoint, ports.protocol), (5353, 53, PortProtocol::Udp));
+//! assert!("70000:53".parse::<PublishedPorts>().is_err());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,20 @@
 //!
 //! The parsers accept untrusted and truncated input, and never panic. [`Ethernet`] and [`IpPacket`] borrow the bytes
 //! and decode a layer on request. [`Frame`] is an owned summary of all layers.
+//!
+//! # Example
+//!
+//! ```
+//! use trunkline_packet::{Frame, Payload, arp_request};
+//!
+//! let router = "192.168.1.1".parse()?;
+//! let bytes = arp_request(model::MacAddr([2, 0, 0, 0, 0, 7]), "192.168.1.50".parse()?, router);
+//!
+//! let frame = Frame::parse(&bytes).unwrap();
+//! assert!(matches!(frame.payload, Payload::Arp(arp) if arp.request && arp.target == router));
+//! assert!(Frame::parse(&bytes[..5]).is_none());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -1,10 +1,11 @@
-//! The link plan for an endpoint's interface inside its sandbox.
+//! The link plan for an endpoint's macvlan, ipvlan or veth interface inside its sandbox.
 
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use model::{Driver, Endpoint, EndpointRoute, Network};
+use model::{Endpoint, EndpointRoute, Network};
 
+use crate::macvlan_ipvlan;
 use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Route, Sysctl};
 
 /// The only prefix length that endpoints accept in advertised routes (RFC 4191), which is that of Thread networks.
@@ -21,14 +22,9 @@ const METRIC_STEP: u32 = 100;
 /// Plans an endpoint's interface, including its addresses, routes and sysctls.
 pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     let settings = &network.settings;
-    let kind = match settings.driver {
-        // `guard::endpoint` fills in the veth peer.
-        Driver::Macvlan { .. } if endpoint.is_guarded(network) => LinkKind::Veth(None),
-        Driver::Macvlan { mode } => LinkKind::Macvlan(mode),
-        Driver::Ipvlan { mode, flag } => LinkKind::Ipvlan(mode, flag),
-        // `overlay::endpoint` fills in the veth peer.
-        Driver::Overlay { .. } => LinkKind::Veth(None),
-    };
+    // `guard::endpoint` and `overlay::endpoint` fill in the veth peer.
+    let direct = macvlan_ipvlan::link_kind(settings.driver).filter(|_| !endpoint.is_guarded(network));
+    let kind = direct.unwrap_or(LinkKind::Veth(None));
 
     let name = endpoint.ifname.clone().map_or_else(|| LinkNameSpec::Numbered("eth".into()), LinkNameSpec::Exact);
     let link = Link {

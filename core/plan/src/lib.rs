@@ -2,6 +2,21 @@
 //!
 //! [`delta()`] compares a [`LinkPlan`] with the observed state and returns a list of [`Op`]s. The engine applies them,
 //! and `--dry-run` prints them as `ip` commands. Creation, restart, repair and drift detection all use this path.
+//!
+//! # Example
+//!
+//! ```
+//! use model::{ProvisionedKind, ProvisionedLink};
+//! use trunkline_plan::{commands, delta, provisioned};
+//!
+//! let parent = ProvisionedLink { name: "dm0".parse()?, kind: ProvisionedKind::Dummy, group: 7, alias: "lab".into() };
+//! let plan = provisioned(&parent);
+//!
+//! // Nothing was observed, so the difference starts by creating the interface.
+//! let ops = delta(&plan, None);
+//! assert!(commands(&ops, &plan.link, None)[0].starts_with("ip link add"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 
@@ -15,6 +30,7 @@ pub mod floating;
 pub mod guard;
 mod host;
 pub mod host_gateway;
+mod macvlan_ipvlan;
 pub mod multicast;
 pub mod nft;
 mod object;

@@ -3,6 +3,24 @@
 //!
 //! Each host describes itself in a [`Report`]. The host that serves a request collects the reports and passes them to
 //! [`Topology::assemble`], together with the store's [`Inventory`] for the hosts that did not respond.
+//!
+//! # Example
+//!
+//! ```
+//! use model::view::StoreState;
+//! use trunkline_topology::{Inventory, Sources, Topology};
+//!
+//! let topology = Topology::assemble(&Sources {
+//!     clustered: true,
+//!     redacted: false,
+//!     store_name: "etcd://192.168.1.5:2379".into(),
+//!     store_state: StoreState::Reachable { since: model::Timestamp(0) },
+//!     // Each host comes with its report, or with the reason that there is none.
+//!     hosts: Vec::new(),
+//!     stored: &Inventory::default(),
+//! });
+//! assert!(topology.networks.is_empty());
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -178,7 +178,7 @@ fn remove_dependents(cx: &Context, record: &InvalidRecord, entries: &[Entry]) ->
 
     for entry in entries {
         let is_dependent = match integrity::validity::kind(&entry.key) {
-            schema::VNIS | "network-name/" | "endpoint-name/" | ownership::MACS => {
+            schema::VNIS | schema::NETWORK_NAMES | "endpoint-name/" | ownership::MACS => {
                 String::from_utf8_lossy(&entry.value).rsplit(' ').next() == Some(id)
             }
             schema::HOST_ACCESS => entry.key.split('/').nth(1) == Some(id),

@@ -39,7 +39,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::REMOVED_HOSTS => validate::removal(key, value).map(drop),
         schema::HOST_ACCESS => host_addresses::addresses(key, value).map(drop),
         schema::GOSSIP_KEY => require(gossip_record::read_key(value).is_some(), "expected 64 hexadecimal digits"),
-        schema::VNIS | schema::MERGED | "network-name/" => {
+        schema::VNIS | schema::MERGED | schema::NETWORK_NAMES => {
             require(text().parse::<NetworkId>().is_ok(), "expected a network ID")
         }
         "endpoint-name/" | ownership::MACS => require(text().parse::<EndpointId>().is_ok(), "expected an endpoint ID"),

@@ -121,7 +121,7 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
 /// Converts a store conflict on the network's name into an "already exists" error.
 fn map_name_conflict(network: &Network, error: Error) -> Error {
     match error.conflicting_key() {
-        Some(key) if key.starts_with("network-name/") => {
+        Some(key) if key == schema::network_name_key(network) => {
             Error::Conflict(ErrorCode::NetworkExists, format!("network {} already exists", network.name))
         }
         _ => error,

@@ -12,7 +12,7 @@ use crate::{Error, schema};
 pub fn is_shared_record(key: &str) -> bool {
     const SHARED: &[&str] = &[
         schema::NETWORKS,
-        "network-name/",
+        schema::NETWORK_NAMES,
         schema::ENDPOINTS,
         "endpoint-name/",
         ownership::MACS,
@@ -43,7 +43,7 @@ pub fn is_in_use(store: &dyn Store) -> Result<bool, Error> {
 /// Describes the object that a uniqueness key reserves, such as `network lan`. Returns `None` for other keys.
 pub fn describe_unique_key(key: &str) -> Option<String> {
     let kinds = [
-        ("network-name/", "network"),
+        (schema::NETWORK_NAMES, "network"),
         ("endpoint-name/", "endpoint"),
         (ownership::MACS, "MAC address"),
         (schema::CLAIMS, "address"),

@@ -69,6 +69,7 @@ pub(crate) const PENDING_POOLS: &str = "runtime-pool/";
 pub(crate) const NETWORKS: &str = "network/";
 pub(crate) const ENDPOINTS: &str = "endpoint/";
 pub(crate) const CLAIMS: &str = "claim/";
+pub(crate) const NETWORK_NAMES: &str = "network-name/";
 pub(crate) const VNIS: &str = "vni/";
 /// The cluster's default for encryption, and each host's WireGuard public key.
 pub(crate) const ENCRYPTION: &str = "encryption/";
@@ -107,7 +108,7 @@ pub(crate) fn network_key(network: &NetworkId) -> String {
 }
 
 pub(crate) fn network_name_key(network: &Network) -> String {
-    format!("network-name/{}/", network.name)
+    format!("{NETWORK_NAMES}{}/", network.name)
 }
 
 pub(crate) fn endpoint_key(endpoint: &Endpoint) -> String {

@@ -58,6 +58,9 @@ pub struct Client {
 
 impl Client {
     /// Connects to the daemon's API socket.
+    ///
+    /// # Errors
+    /// Fails if the daemon is not running, or this user may not open its socket.
     pub fn connect(socket: &Path) -> Result<Self, ClientError> {
         Ok(Self { socket: socket.to_owned(), stream: open(socket)?, needs_heartbeat: false })
     }
@@ -71,6 +74,9 @@ impl Client {
     }
 
     /// Sends a request and waits for the response.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost, the daemon returns an error, or its response is invalid.
     pub fn send<T: DeserializeOwned>(&mut self, call: &Call<T>) -> Result<T, ClientError> {
         self.reconnect_if_closed()?;
         let mut response = self.request(call)?;
@@ -91,6 +97,9 @@ impl Client {
 
     /// Sends a request whose response has one JSON value per line, and passes each value to `on_value`. Returns when
     /// `on_value` returns false, the response ends, or `limit` has elapsed.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost, the daemon returns an error, or its response is invalid.
     pub fn lines<T: DeserializeOwned>(
         mut self,
         call: &Call<T>,

@@ -53,6 +53,9 @@ impl Version {
     }
 
     /// Checks that this version is at least `minimum`, the version that introduced the command `verb`.
+    ///
+    /// # Errors
+    /// Fails if it is older, with [`Error::TooOld`].
     pub fn at_least(self, minimum: Self, verb: &str) -> Result<(), Error> {
         if self >= minimum { Ok(()) } else { Err(Error::TooOld { verb: verb.to_owned(), given: self, minimum }) }
     }

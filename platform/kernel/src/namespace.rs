@@ -188,6 +188,9 @@ fn may_exist(path: &Path) -> bool {
 
 impl Namespace {
     /// Opens the calling thread's namespace.
+    ///
+    /// # Errors
+    /// Fails if `/proc` is not mounted, or no file descriptor is left.
     pub fn current() -> Result<Self, Error> {
         let file = fs::open(CURRENT, FLAGS, Mode::empty()).map_err(|errno| open_error(CURRENT, errno))?;
         Ok(Self { file, path: None })
@@ -250,6 +253,9 @@ impl Namespace {
     }
 
     /// Calls `work` with the calling thread in this namespace. Sockets that it opens stay in the namespace.
+    ///
+    /// # Errors
+    /// Fails if the namespace cannot be entered, or with the error of `work`.
     pub fn run<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let _guard = self.enter().map_err(io::Error::other)?;
         work()
@@ -263,6 +269,9 @@ impl Namespace {
     }
 
     /// Moves the calling thread into this namespace permanently.
+    ///
+    /// # Errors
+    /// Fails if the process lacks `CAP_SYS_ADMIN`.
     pub fn enter_permanently(&self) -> Result<(), Error> {
         move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network))
             .map_err(|errno| Error::io("enter network namespace", &errno.into()))

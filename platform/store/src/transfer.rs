@@ -116,6 +116,9 @@ impl ImportMode {
 ///
 /// Keys for which `leased` returns `true` are skipped. The caller must identify them, because [`Store`] does not report
 /// which keys have a lease.
+///
+/// # Errors
+/// Fails if the store cannot be read, or the output cannot be written.
 pub fn export(
     store: &dyn Store,
     prefix: &str,
@@ -128,6 +131,9 @@ pub fn export(
 }
 
 /// Writes `entries` in the export format and returns how many were written.
+///
+/// # Errors
+/// Fails if the output cannot be written.
 pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result<usize, Error> {
     let header = serde_json::to_string(&Header { trunkline_store: FORMAT }).map_err(write_error)?;
     writeln!(to, "{header}").map_err(write_error)?;
@@ -169,6 +175,9 @@ pub fn import(store: &dyn Store, into: ImportMode, from: impl BufRead) -> Result
 }
 
 /// Imports like [`import`], but changes nothing unless `validate` accepts every key and value.
+///
+/// # Errors
+/// Fails if `validate` does, and for the same reasons as [`import`].
 pub fn import_validated(
     store: &dyn Store,
     into: ImportMode,
@@ -239,6 +248,9 @@ fn commit_changes(
 }
 
 /// Parses and validates an export file, and returns its keys and values.
+///
+/// # Errors
+/// Fails if the input cannot be read, or a line is invalid or too long. The error names that line.
 pub fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut entries = BTreeMap::new();
     let mut text = String::new();

@@ -83,6 +83,9 @@ impl Watch {
     }
 
     /// Blocks until the next batch arrives.
+    ///
+    /// # Errors
+    /// Fails if the watch has ended, as when the store was closed.
     pub fn recv(&mut self) -> Result<Batch, Error> {
         loop {
             if let Some(batch) = self.next_within(None)? {
@@ -92,11 +95,17 @@ impl Watch {
     }
 
     /// Waits for the next batch. Returns `None` if `timeout` elapses first.
+    ///
+    /// # Errors
+    /// Fails if the watch has ended, as when the store was closed.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Batch>, Error> {
         self.next_within(Some(timeout))
     }
 
     /// Returns the next batch without blocking, or `None` if none is ready.
+    ///
+    /// # Errors
+    /// Fails if the watch has ended, as when the store was closed.
     pub fn try_recv(&mut self) -> Result<Option<Batch>, Error> {
         self.next_within(Some(Duration::ZERO))
     }

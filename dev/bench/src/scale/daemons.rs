@@ -39,14 +39,23 @@ pub(super) fn measure(sizes: &[usize], idle: Duration, program: &Path, is_manage
         eprintln!("Measuring {size} daemons");
         let mut add = |name: &str, value: f64| results.add(&format!("{part}.{name}"), size as f64, value);
         let existing = cluster.daemons.len();
-        cluster.grow(size, program)?;
-        cluster.attach(existing)?;
-        add("rejected_txns_per_concurrent_attach", cluster.measure_race()?);
-        cluster.wait_until_converged()?;
-        cluster.measure_idle(idle, &mut add)?;
-        cluster.measure_restart(&mut add)?;
+        phase("joining", || cluster.grow(size, program))?;
+        phase("attaching", || cluster.attach(existing))?;
+        add("rejected_txns_per_concurrent_attach", phase("attaching on all hosts at once", || cluster.measure_race())?);
+        phase("converging", || cluster.wait_until_converged())?;
+        phase("idling", || cluster.measure_idle(idle, &mut add))?;
+        phase("restarting the daemons", || cluster.measure_restart(&mut add))?;
     }
     Ok(results)
+}
+
+/// Prints the name of a phase, which can take minutes, and then its duration.
+fn phase<T>(name: &str, work: impl FnOnce() -> T) -> T {
+    eprint!("  {name}... ");
+    let started = Instant::now();
+    let result = work();
+    eprintln!("{:.1} s", started.elapsed().as_secs_f64());
+    result
 }
 
 impl Cluster<'_> {

@@ -126,7 +126,7 @@ impl Review<'_> {
             schema::CLAIMS => self.allows_claim(key, new),
             schema::HOST_ACCESS => self.allows_host_access(key, new),
             schema::NETWORKS => self.allows_network(key, new),
-            "network-name/" | schema::VNIS => self.allows_network_index(key, new),
+            schema::NETWORK_NAMES | schema::VNIS => self.allows_network_index(key, new),
             schema::NETWORK_HOLDS => Ok(keys::parts(key, schema::NETWORK_HOLDS)[1..] == [self.host.as_str()]),
             schema::REMOVED_HOSTS => Ok(new.is_none() && key == schema::removed_key(self.host)),
             hint_record::PREVIOUS_ASSIGNMENTS => self.allows_hint(key, new),

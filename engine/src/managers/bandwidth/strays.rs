@@ -24,7 +24,8 @@ impl BandwidthManager {
         let mut findings = Vec::new();
         for netns in [Netns::Host].into_iter().chain(overlays) {
             let result = collect_in(cx, &netns, dry_run, &mut findings);
-            if result != Ok(false) {
+            let may_have_remaining = *result.as_ref().unwrap_or(&true);
+            if may_have_remaining {
                 self.may_have_strays.store(true, Relaxed);
             }
             if let Err(error) = result

@@ -24,16 +24,13 @@ impl DhcpManager {
 
     /// Ends the advances that `is_over` selects, by Docker's network ID. A lease that an endpoint uses is unaffected.
     pub(crate) fn end_advances(&self, cx: &Context, is_over: impl Fn(&str, &Advance) -> bool) {
-        let mut ended = Vec::new();
-        self.advances.lock().retain(|id, advance| {
-            let is_over = is_over(id, advance);
-            if is_over {
-                ended.push(advance.clone());
-            }
-            !is_over
-        });
+        let mut advances = self.advances.lock();
+        let (ended, remaining) =
+            std::mem::take(&mut *advances).into_iter().partition(|(id, advance)| is_over(id, advance));
+        *advances = remaining;
+        drop(advances);
 
-        for Advance { network, lease, .. } in ended {
+        for Advance { network, lease, .. } in ended.into_values() {
             if let Some((id, _)) = &lease {
                 self.end_unused_lease(cx, &network, id);
             }

@@ -46,9 +46,8 @@ pub(crate) struct HostAccessManager {
     addresses: Mutex<BTreeMap<NetworkId, Vec<IpAddr>>>,
     /// The networks whose record has disappeared from the store and must be written again.
     lost: Mutex<BTreeSet<NetworkId>>,
-    /// The networks and families (`true` for IPv6) in which the host has needed no address of its own, with the time
-    /// since which it lacks its usual one.
-    shortages: Mutex<BTreeMap<(NetworkId, bool), Option<Instant>>>,
+    /// Whether the host has its usual address, by network and family (`true` for IPv6).
+    usual_addresses: Mutex<BTreeMap<(NetworkId, bool), own_address::UsualAddress>>,
     /// The addresses that the host has left to containers, and when.
     yielded: Mutex<BTreeMap<NetworkId, BTreeMap<IpAddr, Instant>>>,
     /// The containers' interfaces, as last observed.

@@ -99,6 +99,16 @@ fn next_in(range: &AddressRange, address: IpAddr, is_downward: bool) -> Option<I
     range.contains(&next).then_some(next)
 }
 
+/// The state of the address that the host's own configuration gives it on a LAN.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UsualAddress {
+    Present,
+    /// It may return within [`GRACE_PERIOD`], which does not run while the parent has no carrier.
+    MissingSince(Instant),
+    /// The host needs an address from the network instead.
+    GivenUp,
+}
+
 impl HostAccessManager {
     /// Takes or gives up the host's own addresses, so that it has those that `lan` needs. The caller holds the
     /// host-access lock, and then updates the interface.
@@ -153,26 +163,23 @@ impl HostAccessManager {
 
     /// Returns the families that `lan` needs, except those whose usual address is probably about to return.
     pub(super) fn wanted_families(&self, network: &Network, lan: &Lan) -> Vec<Family> {
-        let mut shortages = self.shortages.lock();
+        let mut usual_addresses = self.usual_addresses.lock();
         let mut wanted = Vec::new();
         for family in [Family::Ipv4, Family::Ipv6] {
-            let key = (network.id.clone(), family == Family::Ipv6);
-            if !lan.needs.contains(&family) {
-                shortages.insert(key, None);
-                continue;
-            }
-
+            let usual =
+                usual_addresses.entry((network.id.clone(), family == Family::Ipv6)).or_insert(UsualAddress::GivenUp);
             let may_return = lan.unconfigured.contains(&family) && !lan_sources::has_floating_ips(network, family);
-            if may_return && let Some(since) = shortages.get_mut(&key) {
-                if !lan.has_carrier {
-                    *since = None;
-                }
-                if since.get_or_insert_with(Instant::now).elapsed() < GRACE_PERIOD {
-                    continue;
-                }
+            *usual = match *usual {
+                _ if !lan.needs.contains(&family) => UsualAddress::Present,
+                _ if !may_return => UsualAddress::GivenUp,
+                UsualAddress::Present => UsualAddress::MissingSince(Instant::now()),
+                UsualAddress::MissingSince(_) if !lan.has_carrier => UsualAddress::MissingSince(Instant::now()),
+                UsualAddress::MissingSince(since) if since.elapsed() < GRACE_PERIOD => *usual,
+                UsualAddress::MissingSince(_) | UsualAddress::GivenUp => UsualAddress::GivenUp,
+            };
+            if *usual == UsualAddress::GivenUp {
+                wanted.push(family);
             }
-            shortages.remove(&key);
-            wanted.push(family);
         }
         wanted
     }
@@ -183,14 +190,14 @@ impl HostAccessManager {
         for network in host_access::lan_networks(cx) {
             let own = lan_sources::families(&self.addresses(&network));
             for family in [Family::Ipv4, Family::Ipv6].into_iter().filter(|family| !own.contains(family)) {
-                self.shortages.lock().insert((network.id.clone(), family == Family::Ipv6), None);
+                self.usual_addresses.lock().insert((network.id.clone(), family == Family::Ipv6), UsualAddress::Present);
             }
         }
     }
 
     /// Forgets why the host has or lacks its addresses on `network`.
     pub(super) fn forget_address_history(&self, network: &Network) {
-        self.shortages.lock().retain(|(id, _), _| *id != network.id);
+        self.usual_addresses.lock().retain(|(id, _), _| *id != network.id);
         self.yielded.lock().remove(&network.id);
     }
 

@@ -186,6 +186,9 @@ pub(crate) fn setting(name: &str, place: &str, reason: String) -> Error {
 impl Config {
     /// Loads and validates the configuration. `socket` is the global `--socket` flag, and `environment` looks up an
     /// environment variable.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or a setting is invalid. The error says where that setting came from.
     pub fn load(
         flags: &Flags,
         socket: Option<&Path>,

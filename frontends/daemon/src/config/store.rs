@@ -30,6 +30,9 @@ impl StoreConfig {
 
     /// Loads only the store settings, for commands that open a store directly. Returns `None` if no store is
     /// configured.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or a setting is invalid.
     pub fn load(flags: &StoreFlags, environment: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, Error> {
         let flags = Flags { store: flags.clone(), ..Flags::default() };
         let layers = Layers::read(&flags, None, environment)?;
@@ -64,11 +67,17 @@ impl StoreConfig {
     }
 
     /// Opens the store. A shared store's servers do not have to be reachable yet.
+    ///
+    /// # Errors
+    /// Fails if an embedded store is locked or damaged, or a TLS file is unusable.
     pub fn open(&self) -> Result<Arc<dyn Store>, Error> {
         Ok(store::open(&self.address, &self.options)?)
     }
 
     /// Opens the store like [`Self::open`], but first recovers a damaged embedded store, which has the host's ID.
+    ///
+    /// # Errors
+    /// Fails if the store is locked or cannot be recovered, or a TLS file is unusable.
     pub fn open_or_recover(&self) -> Result<Arc<dyn Store>, Error> {
         if let Some(path) = self.path() {
             drop(store::open_or_recover(path)?);

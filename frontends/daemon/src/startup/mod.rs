@@ -40,6 +40,9 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the daemon until SIGTERM or SIGINT, then finishes the requests in progress and removes the sockets that it
 /// created. Networks, endpoints and sandboxes are left intact.
+///
+/// # Errors
+/// Fails if a setting is invalid, a socket or the store cannot be opened, or the engine cannot start.
 pub fn run(config: &Config) -> Result<(), Error> {
     logs::start(config.log_format);
     // Create files as private by default. The umask is process-wide, so set it before starting any threads.

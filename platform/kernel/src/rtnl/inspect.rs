@@ -108,6 +108,9 @@ fn request<T>(send: impl FnOnce(&mut Socket) -> Result<T, NetlinkError>) -> io::
 }
 
 /// Lists the interfaces. This also assigns an ID to each namespace that has a parent or a peer of one of them.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn links() -> io::Result<Vec<Link>> {
     request(|socket| socket.dump(links::get_all(), read_link))
 }
@@ -131,6 +134,9 @@ fn read_link(kind: u16, payload: &[u8]) -> Option<Link> {
 }
 
 /// Returns the ID that `namespace` has in this namespace, if it has one.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn namespace_id(namespace: &Namespace) -> io::Result<Option<i32>> {
     let mut message = NsidMessage::default();
     message.attributes.push(NsidAttribute::Fd(namespace.as_fd().as_raw_fd().cast_unsigned()));
@@ -139,6 +145,9 @@ pub fn namespace_id(namespace: &Namespace) -> io::Result<Option<i32>> {
 }
 
 /// Lists the usable addresses, each with the index of its interface.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn addresses() -> io::Result<Vec<(u32, IpNet)>> {
     let all = request(|socket| socket.dump(addresses::get_all(0), addresses::read))?;
     Ok(all.into_iter().filter(|found| !found.duplicate).map(|found| (found.link, found.address)).collect())
@@ -195,6 +204,9 @@ fn read_route(kind: u16, payload: &[u8]) -> Option<Route> {
 }
 
 /// Deletes the path MTU that the kernel has cached for an IPv6 destination, in `table` or else in the main table.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn forget_path_mtu(destination: IpAddr, table: Option<u32>) -> io::Result<()> {
     let mut message = route_message(destination);
     // The flag keeps this from deleting a route (`ip6_route_del`).
@@ -204,6 +216,9 @@ pub fn forget_path_mtu(destination: IpAddr, table: Option<u32>) -> io::Result<()
 }
 
 /// Lists the routing rules that can apply to `packet` if it is local and unmarked, in the order of their priority.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn rules(packet: &Packet) -> io::Result<Vec<Rule>> {
     let mut message = RuleMessage::default();
     message.header.family = family(packet.destination);
@@ -244,12 +259,18 @@ fn read_rule(payload: &[u8], packet: &Packet) -> Option<Rule> {
 }
 
 /// Lists the neighbor entries for `address` on all interfaces.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn neighbors(address: IpAddr) -> io::Result<Vec<Neighbor>> {
     let table = if address.is_ipv4() { Table::Neighbors4 } else { Table::Neighbors6 };
     entries(table, |entry| entry.address == Some(address))
 }
 
 /// Lists the forwarding entries for `mac`, and a VXLAN device's default entries, whose address is all zeros.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn fdb(mac: MacAddr) -> io::Result<Vec<Neighbor>> {
     entries(Table::Fdb, |entry| entry.mac == Some(mac) || entry.mac == Some(MacAddr([0; 6])))
 }

@@ -74,6 +74,9 @@ impl Frame<'_> {
 
 impl PacketSocket {
     /// Opens a socket in the calling thread's namespace. It can send, but receives nothing until [`Self::listen`].
+    ///
+    /// # Errors
+    /// Fails if the process lacks `CAP_NET_RAW`, or no file descriptor is left.
     pub fn open() -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         Ok(Self(socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?))
@@ -99,6 +102,9 @@ impl PacketSocket {
     }
 
     /// Stops accepting frames. Those in the kernel's buffer can still be received.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the socket option.
     pub fn stop(&self) -> io::Result<()> {
         socket::set_filter(self, [(socket::RETURN, 0, 0, 0)])
     }
@@ -142,11 +148,17 @@ impl PacketSocket {
     }
 
     /// Sets the size of the kernel's buffer. In a user namespace, the kernel caps it at net.core.rmem_max.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the socket option.
     pub fn set_receive_buffer(&self, bytes: usize) -> io::Result<()> {
         socket::set_receive_buffer(self, bytes)
     }
 
     /// Makes the kernel report the time, the original length and the VLAN tag of each frame.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the socket option.
     pub fn enable_details(&self) -> io::Result<()> {
         self.set_option(libc::SOL_SOCKET, libc::SO_TIMESTAMP, &1)?;
         self.set_option(libc::SOL_PACKET, libc::PACKET_AUXDATA, &1)
@@ -163,6 +175,9 @@ impl PacketSocket {
     }
 
     /// Makes `link` accept a further unicast or multicast address while the socket is open.
+    ///
+    /// # Errors
+    /// Fails if the interface does not exist.
     pub fn join(&self, link: u32, mac: MacAddr) -> io::Result<()> {
         let kind = if mac.is_multicast() { libc::PACKET_MR_MULTICAST } else { libc::PACKET_MR_UNICAST };
         let mr_type = kind as u16;
@@ -215,6 +230,9 @@ impl PacketSocket {
     }
 
     /// Returns the number of frames that did not fit in the kernel's buffer since the last call.
+    ///
+    /// # Errors
+    /// Fails if the kernel does not return the statistics.
     pub fn take_dropped(&self) -> io::Result<u32> {
         let mut counters = libc::tpacket_stats { tp_packets: 0, tp_drops: 0 };
         let mut length = socket::length_of(&counters);

@@ -90,6 +90,9 @@ pub struct EtcdAdmin {
 
 impl EtcdAdmin {
     /// Creates a client with the TLS files, key prefix and timeout in `options`.
+    ///
+    /// # Errors
+    /// Fails if a TLS file is unusable, or the prefix is invalid.
     pub fn new(options: &Options) -> Result<Self, Error> {
         let requires_tls = false;
         let tls = Tls::new(requires_tls, options, b"h2")?;
@@ -98,6 +101,9 @@ impl EtcdAdmin {
     }
 
     /// Returns the state of one server, which may be a learner.
+    ///
+    /// # Errors
+    /// Fails if the server cannot be reached in time.
     pub fn status(&self, server: &Endpoint) -> Result<EtcdStatus, Error> {
         self.call("query", server, self.timeout, async |channel| {
             match channel.call::<StatusResponse>("/etcdserverpb.Maintenance/Status", &()).await {
@@ -127,6 +133,9 @@ impl EtcdAdmin {
     }
 
     /// Adds a learner that will listen at `peer_url`, and returns its ID.
+    ///
+    /// # Errors
+    /// Fails if the server refuses, or does not respond in time. In the latter case, the change may have happened.
     pub fn add_learner(&self, server: &Endpoint, peer_url: &str) -> Result<u64, Error> {
         let request = MemberAddRequest { peer_url: peer_url.to_owned(), is_learner: true };
         self.call("add a learner through", server, self.timeout, async |channel| {
@@ -136,6 +145,9 @@ impl EtcdAdmin {
     }
 
     /// Makes a learner a voter. etcd rejects this until the learner has caught up with the leader.
+    ///
+    /// # Errors
+    /// Fails if the server refuses, or does not respond in time. In the latter case, the change may have happened.
     pub fn promote(&self, server: &Endpoint, id: u64) -> Result<(), Error> {
         self.call("promote a learner through", server, self.timeout, async |channel| {
             channel.call("/etcdserverpb.Cluster/MemberPromote", &MemberRequest { id, peer_url: None }).await
@@ -143,6 +155,9 @@ impl EtcdAdmin {
     }
 
     /// Replaces the URLs at which the other members reach a member.
+    ///
+    /// # Errors
+    /// Fails if the server refuses, or does not respond in time. In the latter case, the change may have happened.
     pub fn set_peer_url(&self, server: &Endpoint, id: u64, peer_url: String) -> Result<(), Error> {
         self.call("update a member through", server, self.timeout, async |channel| {
             channel.call("/etcdserverpb.Cluster/MemberUpdate", &MemberRequest { id, peer_url: Some(peer_url) }).await
@@ -150,6 +165,9 @@ impl EtcdAdmin {
     }
 
     /// Removes a member. etcd rejects this unless the voters that remain have had a quorum for five seconds.
+    ///
+    /// # Errors
+    /// Fails if the server refuses, or does not respond in time. In the latter case, the change may have happened.
     pub fn remove(&self, server: &Endpoint, id: u64) -> Result<(), Error> {
         self.call("remove a member through", server, self.timeout, async |channel| {
             channel.call("/etcdserverpb.Cluster/MemberRemove", &MemberRequest { id, peer_url: None }).await
@@ -157,6 +175,9 @@ impl EtcdAdmin {
     }
 
     /// Returns all entries that have no lease, at a single revision.
+    ///
+    /// # Errors
+    /// Fails if the server refuses, or does not respond in time.
     pub fn dump(&self, server: &Endpoint) -> Result<Vec<Entry>, Error> {
         let start = self.prefix.full("");
         let range_end = messages::range_end(start.as_bytes());

@@ -86,6 +86,9 @@ impl Redb {
     }
 
     /// Creates an empty in-memory store.
+    ///
+    /// # Errors
+    /// Fails if the database or its thread cannot be created.
     pub fn in_memory() -> Result<Redb, Error> {
         let name = "in memory";
         let opened = file::in_memory()?;

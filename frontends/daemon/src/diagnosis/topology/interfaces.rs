@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::view::ParentView;
-use plan::LinkInfo;
+use plan::{LinkInfo, ObservedKind};
 use topology::Interface;
 
 use crate::app::App;
@@ -43,7 +43,10 @@ pub(super) fn list(app: &App, vtep: Option<IpAddr>) -> Vec<Interface> {
 fn describe(parent: &ParentView, links: &[LinkInfo], is_underlay: bool) -> Interface {
     let name_of = |index: u32| Some(links.iter().find(|link| link.index == index)?.name.clone());
     let link = links.iter().find(|link| link.name == parent.name);
-    let vlan = parent.kind.strip_prefix("vlan ").and_then(|id| id.parse::<u16>().ok());
+    let vlan = match link.map(|link| &link.kind) {
+        Some(ObservedKind::Vlan(tag)) => Some(u16::from(tag.id)),
+        _ => None,
+    };
 
     Interface {
         name: parent.name.clone(),

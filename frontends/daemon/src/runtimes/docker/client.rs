@@ -114,6 +114,9 @@ impl Client {
     }
 
     /// Lists the running containers, or `all` containers, newest first.
+    ///
+    /// # Errors
+    /// Fails if the runtime does not respond in time, returns an error, or sends invalid JSON.
     pub fn containers(&self, all: bool) -> io::Result<Vec<ContainerSummary>> {
         self.track(self.get(&format!("/containers/json?all={all}")))
     }
@@ -129,6 +132,9 @@ impl Client {
     }
 
     /// Lists all networks.
+    ///
+    /// # Errors
+    /// Fails if the runtime does not respond in time, returns an error, or sends invalid JSON.
     pub fn networks(&self) -> io::Result<Vec<NetworkSummary>> {
         self.get("/networks")
     }
@@ -172,6 +178,9 @@ impl Client {
     }
 
     /// Connects a container to `network`, as `docker network connect` does.
+    ///
+    /// # Errors
+    /// Fails if the runtime does not respond in time, or refuses.
     pub fn connect(&self, network: &str, request: &Value) -> io::Result<()> {
         let path = format!("/networks/{network}/connect");
         self.exchange_within(self.timeout.max(CONNECT_TIMEOUT), &Method::POST, &path, request.to_string().as_bytes())?;
@@ -225,6 +234,9 @@ impl Client {
     }
 
     /// Reads the JSON object at `path`.
+    ///
+    /// # Errors
+    /// Fails if the runtime does not respond in time, returns an error, or sends invalid JSON.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
         Ok(serde_json::from_slice(&self.exchange(&Method::GET, path, &[])?)?)
     }

@@ -53,6 +53,9 @@ pub struct Program {
 
 impl Program {
     /// Loads and tests the program.
+    ///
+    /// # Errors
+    /// Fails if BPF is unavailable, or the program fails its test. The failure is remembered for a while.
     pub fn load() -> Result<Self, Error> {
         static LAST_FAILURE: Mutex<Option<(Instant, String)>> = Mutex::new(None);
         let mut last_failure = LAST_FAILURE.lock();
@@ -76,6 +79,9 @@ impl Program {
     }
 
     /// Returns whether the program would pass `frame` if port 0 received it (`BPF_PROG_TEST_RUN`).
+    ///
+    /// # Errors
+    /// Fails if the kernel cannot run the test.
     pub fn passes(&self, frame: &[u8]) -> Result<bool, Failure> {
         let classifier: &SchedClassifier = self.object.program(PROGRAM).ok_or("no program")?.try_into()?;
         let result = classifier.test_run(TestRunOptions { data_in: Some(frame), ..TestRunOptions::default() })?;

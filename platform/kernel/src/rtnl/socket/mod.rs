@@ -76,6 +76,9 @@ pub struct Socket {
 
 impl Socket {
     /// Opens an rtnetlink socket with extended acknowledgments and strict request checking.
+    ///
+    /// # Errors
+    /// Fails if the kernel refuses the socket, as when no file descriptor is left.
     pub fn open() -> Result<Self, NetlinkError> {
         Self::with_protocol(NETLINK_ROUTE)
     }
@@ -173,6 +176,9 @@ impl Socket {
     }
 
     /// Requests a single object and parses it with `read`.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the request, with its errno and message.
     pub fn get<T>(
         &mut self,
         message: impl NetlinkSerializable,
@@ -195,6 +201,9 @@ impl Socket {
     }
 
     /// Runs a dump and returns the objects that `read` accepts. Restarts the dump if the table changes during it.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the request, or with `EINTR` if the table keeps changing.
     pub fn dump<T>(
         &mut self,
         message: impl NetlinkSerializable,

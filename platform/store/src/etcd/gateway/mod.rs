@@ -74,6 +74,9 @@ pub struct Gateway {
 
 impl Gateway {
     /// Creates a gateway that reaches etcd with the TLS files and key prefix in `options`.
+    ///
+    /// # Errors
+    /// Fails if a TLS file is unusable, or the prefix is invalid.
     pub fn new(options: &Options) -> Result<Self, Error> {
         let requires_tls = false;
         let tls = Tls::new(requires_tls, options, PROTOCOL)?;
@@ -81,6 +84,9 @@ impl Gateway {
     }
 
     /// Serves a connection on the calling thread until it ends. If it uses TLS, the handshake must be complete.
+    ///
+    /// # Errors
+    /// Fails if the socket cannot be set up for serving.
     pub fn serve(
         &self,
         client: Client,

@@ -1,12 +1,17 @@
 //! Resolves parent interfaces, plans missing ones and rejects incompatible configurations.
 
+mod vlan_8021q;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Driver, DriverKind, LinkName, MacvlanMode, Network, NetworkId, Parent, ProvisionedKind, ProvisionedLink, VlanStep,
 };
 
+use self::vlan_8021q::{Verify, plan_vlans, verify_record};
 use crate::error::Error;
+use crate::macvlan_ipvlan::conflicts;
+pub use crate::macvlan_ipvlan::{Tenant, check_sharing};
 use crate::observed::{Hardware, LinkInfo, ObservedKind};
 
 /// Read access to the host's interfaces.
@@ -22,14 +27,6 @@ pub struct ParentChoice {
     pub name: Option<LinkName>,
     /// The interfaces to create, in dependency order. Empty if the parent already exists.
     pub to_create: Vec<ProvisionedLink>,
-}
-
-/// When an existing interface must match the requested VLAN.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Verify {
-    Always,
-    /// `foo.19` is verified only if `foo` exists.
-    IfLowerExists,
 }
 
 /// Resolves the parent for network `id`, verifying an existing interface or planning a new one.
@@ -100,76 +97,6 @@ fn choose_by_name(
     plan_vlans(expected, Verify::IfLowerExists, id, host, provisioned)
 }
 
-/// Plans the missing interfaces of a VLAN stack, walking down from the top until one exists.
-fn plan_vlans(
-    expected: &[VlanStep],
-    mode: Verify,
-    id: &NetworkId,
-    host: &dyn HostLinks,
-    provisioned: &BTreeMap<LinkName, ProvisionedLink>,
-) -> Result<ParentChoice, Error> {
-    let Some(top) = expected.last() else { return Err(Error::NoParent) };
-    let mut name = top.name.clone();
-    let mut to_create = Vec::new();
-
-    for (depth, step) in expected.iter().enumerate().rev() {
-        if let Some(record) = provisioned.get(&step.name) {
-            verify_record(step, record)?;
-            break;
-        }
-        if let Some(link) = host.link(&step.name) {
-            verify(step, &link, mode, host)?;
-            if to_create.is_empty() {
-                name = primary_name(&link, &step.name);
-            }
-            break;
-        }
-
-        let kind = ProvisionedKind::Vlan { lower: step.lower.clone(), tag: step.tag };
-        to_create.push(record(step.name.clone(), kind, id, depth));
-        if depth == 0 && host.link(&step.lower).is_none() && !provisioned.contains_key(&step.lower) {
-            return Err(Error::ParentMissing { name: step.lower.clone() });
-        }
-    }
-
-    to_create.reverse();
-    Ok(ParentChoice { name: Some(name), to_create })
-}
-
-fn verify(step: &VlanStep, link: &LinkInfo, mode: Verify, host: &dyn HostLinks) -> Result<(), Error> {
-    let base = host.link(&step.lower);
-    if base.is_none() && mode == Verify::IfLowerExists {
-        return Ok(());
-    }
-
-    let ObservedKind::Vlan(tag) = &link.kind else { return Err(mismatch(step, "not a VLAN subinterface".into())) };
-    if *tag != step.tag {
-        return Err(mismatch(step, format!("VLAN {} ({})", tag.id, tag.protocol)));
-    }
-    match base {
-        Some(base) if is_stacked_on(link, &base) => Ok(()),
-        _ => Err(mismatch(step, "a VLAN on a different interface".into())),
-    }
-}
-
-fn verify_record(step: &VlanStep, record: &ProvisionedLink) -> Result<(), Error> {
-    let expected = ProvisionedKind::Vlan { lower: step.lower.clone(), tag: step.tag };
-    if record.kind == expected {
-        return Ok(());
-    }
-
-    let found = match &record.kind {
-        ProvisionedKind::Vlan { lower, tag } => format!("VLAN {} ({}) on {lower}", tag.id, tag.protocol),
-        ProvisionedKind::Dummy => "a dummy interface".into(),
-    };
-    Err(mismatch(step, found))
-}
-
-fn mismatch(step: &VlanStep, found: String) -> Error {
-    let expected = format!("VLAN {} ({}) on {}", step.tag.id, step.tag.protocol, step.lower);
-    Error::ParentMismatch { name: step.name.clone(), expected, found }
-}
-
 fn is_stacked_on(upper: &LinkInfo, lower: &LinkInfo) -> bool {
     upper.lower == Some(lower.index) && !upper.lower_elsewhere
 }
@@ -180,49 +107,6 @@ fn record(name: LinkName, kind: ProvisionedKind, id: &NetworkId, depth: usize) -
     let group = crate::LinkTag::of(&id.as_str()[start..]).0;
     let alias = format!("trunkline parent {name}");
     ProvisionedLink { name, kind, group, alias }
-}
-
-/// A network that already uses a parent interface.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tenant {
-    /// The network name.
-    pub network: String,
-    /// The network's driver.
-    pub driver: Driver,
-}
-
-/// Checks that a network with `driver` can share `parent` with the existing networks.
-///
-/// # Errors
-/// Returns [`Error::ParentTaken`] if the drivers or modes are incompatible.
-pub fn check_sharing(parent: &LinkName, driver: Driver, tenants: &[Tenant]) -> Result<(), Error> {
-    for tenant in tenants {
-        let reason = match (driver, tenant.driver) {
-            (Driver::Macvlan { mode: MacvlanMode::Passthru }, _)
-            | (_, Driver::Macvlan { mode: MacvlanMode::Passthru }) => {
-                "passthru mode requires exclusive use of the parent"
-            }
-            (Driver::Macvlan { .. }, Driver::Macvlan { .. }) => continue,
-            (Driver::Ipvlan { mode: a, .. }, Driver::Ipvlan { mode: b, .. }) if a != b => {
-                "all ipvlan networks on a parent must use the same mode"
-            }
-            (Driver::Ipvlan { flag: a, .. }, Driver::Ipvlan { flag: b, .. }) if a != b => {
-                "all ipvlan networks on a parent must use the same flag"
-            }
-            (Driver::Ipvlan { .. }, Driver::Ipvlan { .. }) => continue,
-            // An overlay uses the parent only for IP transport, so it never conflicts.
-            (Driver::Overlay { .. }, _) | (_, Driver::Overlay { .. }) => continue,
-            _ => "macvlan and ipvlan cannot share a parent",
-        };
-
-        return Err(Error::ParentTaken {
-            parent: parent.clone(),
-            driver: driver.to_string(),
-            tenant: format!("network {} ({})", tenant.network, tenant.driver),
-            reason,
-        });
-    }
-    Ok(())
 }
 
 /// Checks that `parent` supports `driver`, given the links stacked on it (`uppers`) and its bridge or bond (`master`).
@@ -271,20 +155,6 @@ pub fn check_link(
         }
     }
     Ok(())
-}
-
-/// Returns whether `driver` cannot share a parent with an existing link of type `sibling`.
-fn conflicts(driver: Driver, sibling: &ObservedKind) -> bool {
-    match (driver, sibling) {
-        (Driver::Macvlan { mode }, ObservedKind::Macvlan(other_mode)) => {
-            mode == MacvlanMode::Passthru || *other_mode == MacvlanMode::Passthru
-        }
-        (Driver::Ipvlan { mode, flag }, ObservedKind::Ipvlan(other_mode, other_flag)) => {
-            mode != *other_mode || flag != *other_flag
-        }
-        (Driver::Macvlan { .. }, ObservedKind::Ipvlan(..)) | (Driver::Ipvlan { .. }, ObservedKind::Macvlan(_)) => true,
-        _ => false,
-    }
 }
 
 fn unfit(parent: &str, driver: Driver, reason: String, hint: &'static str) -> Error {
