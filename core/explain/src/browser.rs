@@ -58,7 +58,7 @@ impl Visit {
             return Some(reception);
         }
 
-        if response != WebResponse::Silent
+        if response.is_conclusive()
             && self.by_address().authority() != self.url.authority()
             && browse(&self.by_address()).is_some_and(|old| rejects_name(&response, &old))
         {
@@ -67,7 +67,7 @@ impl Visit {
         if self.may_have_other_scheme(&response)
             && let Some(other) = browse(&self.url.with_other_scheme())
             && (status(&other).is_some_and(|it| it != 400 || response != WebResponse::Closed)
-                || matches!(other, WebResponse::HandshakeFailed(_)))
+                || matches!(other, WebResponse::HandshakeFailed(_) | WebResponse::NoCommonCipher))
         {
             return Some(Reception::OtherScheme);
         }
@@ -86,12 +86,18 @@ impl Visit {
 }
 
 impl WebResponse {
+    /// Returns whether a browser would get the same.
+    pub fn is_conclusive(&self) -> bool {
+        !matches!(self, Self::Silent | Self::NoCommonCipher)
+    }
+
     /// Returns what the server does, such as `responds with HTTP status 502`.
     pub fn describe(&self) -> String {
         match self {
             Self::Http { status, .. } => format!("responds with HTTP status {status}"),
             Self::RedirectLoop => "redirects the browser in a loop".into(),
             Self::HandshakeFailed(reason) => format!("fails the TLS handshake ({reason})"),
+            Self::NoCommonCipher => "accepts none of the cipher suites of this test".into(),
             Self::Other => "speaks neither HTTP nor HTTPS".into(),
             Self::Closed => "closes the connection without a response".into(),
             Self::Silent => "accepts connections, but does not respond in time".into(),

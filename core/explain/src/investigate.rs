@@ -45,10 +45,12 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
         second.summary = further.summary;
     }
 
-    // The usual advice would lead back to the first URL.
-    let fix =
-        "Turn off the redirect or correct the base URL in the application, or make it serve and publish that port";
-    second.fix = Some(fix.into());
+    // The usual advice about a port would lead back to the first URL.
+    if !matches!(second.cause, Some(Cause::HttpError | Cause::TlsFailed)) {
+        let fix =
+            "Turn off the redirect or correct the base URL in the application, or make it serve and publish that port";
+        second.fix = Some(fix.into());
+    }
     second.summary = format!("{}. {}", step.summary, second.summary);
     second.steps.insert(0, Step::ok(step.kind, step.place, step.summary));
     Ok(second)

@@ -37,7 +37,8 @@ fn unhealthy(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
     Some(step.warn(Cause::ContainerUnhealthy).with_fix(found.read_logs(case)))
 }
 
-fn paused(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
+/// Returns a warning if the processes of `side` are frozen.
+pub(crate) fn paused(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
     let site = side.site.as_ref().filter(|site| site.space.is_container())?;
     if case.act(site, Action::IsPaused)? != Answer::Paused(true) {
         return None;

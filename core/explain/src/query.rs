@@ -277,10 +277,12 @@ pub enum WebResponse {
         /// The `Location` header.
         location: Option<String>,
     },
-    /// With redirects that lead back to an earlier one.
+    /// With redirects that do not end.
     RedirectLoop,
     /// With TLS, but its handshake fails for this reason.
     HandshakeFailed(String),
+    /// With TLS, but with none of the probe's cipher suites. Browsers also have older ones.
+    NoCommonCipher,
     /// In another protocol.
     Other,
     /// By closing the connection.

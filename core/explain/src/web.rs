@@ -12,6 +12,8 @@ use crate::query::WebResponse;
 use crate::url::Url;
 use crate::{Cause, Direction, Status, Step, StepKind, containers, lan, remedy};
 
+const ONLY_ROOT: &str = "The request was for /, not for the URL's path";
+
 /// Returns the step for the server's response. In place of a device on the LAN, a container there asks itself, because
 /// its host may be unable to.
 pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Step {
@@ -42,6 +44,7 @@ pub(crate) fn ask(
         Some(Reception::Page(status)) => {
             let caveat = if url.is_https() { " (its certificate is not checked)" } else { "" };
             works(format!("{name} responds with HTTP status {status}{caveat}"))
+                .notes(url.has_path.then(|| ONLY_ROOT.to_owned()))
         }
         Some(Reception::Redirect(next)) => redirected(case, url, &next, works(format!("{url} redirects to {next}"))),
         Some(Reception::RedirectToLoopback(next)) => fail(Cause::HttpRedirect, &format!("redirects to {next}"))
@@ -59,7 +62,7 @@ pub(crate) fn ask(
         Some(Reception::Failure(response)) => {
             let is_exposed = side.endpoint().is_some_and(|endpoint| endpoint.exposed.is_some());
             let step = failure(case, side, url, &response, fail(Cause::HttpError, &response.describe()));
-            let is_compared = is_exposed && response != WebResponse::Silent;
+            let is_compared = is_exposed && response.is_conclusive();
             step.notes(is_compared.then(|| format!("Its old URL, {}, has no page either", visit.by_address())))
         }
     };
@@ -82,6 +85,9 @@ fn failure(case: &Case<'_>, side: &Side<'_>, url: &Url, response: &WebResponse, 
         WebResponse::HandshakeFailed(_) => {
             with_cause(Cause::TlsFailed).with_fix(format!("Give the server a site and a certificate for {}", url.host))
         }
+        WebResponse::NoCommonCipher => with_cause(Cause::TlsFailed)
+            .with_status(Status::Unknown)
+            .with_fix("Try a browser, which also has older cipher suites, or enable TLS 1.3 in the server"),
         WebResponse::Other => {
             with_cause(Cause::WrongProtocol).with_fix("Use the port of its web interface, or the service's own client")
         }
@@ -102,11 +108,7 @@ fn error_status(url: &Url, status: u16, step: Step) -> Step {
         502 | 504 => step.note("It is a proxy that gets no response from the service behind it"),
         _ => step.note("The network works, but the application does not"),
     };
-    if url.has_path {
-        step.note("The request was for /, not for the URL's path").with_status(Status::Unknown)
-    } else {
-        step
-    }
+    if url.has_path { step.note(ONLY_ROOT).with_status(Status::Unknown) } else { step }
 }
 
 /// Returns the fix for a server on `port` that has the other scheme than `url`.

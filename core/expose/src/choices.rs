@@ -30,6 +30,8 @@ pub struct Choices {
     pub excluded_ports: BTreeMap<String, u16>,
     /// The ports of the host that the user has named, by name.
     pub ports: BTreeMap<String, WebPort>,
+    /// The names among `ports` that are closed, each with the container that was left out and had that port.
+    pub refused_ports: BTreeMap<String, String>,
     /// The latest container of each service that has had an address. Its lease is kept under that name.
     pub containers: BTreeMap<String, String>,
     /// Whether the DHCP server seemed to have no address left. No service gets its first one until the next request.
@@ -49,6 +51,8 @@ pub struct SidecarPorts {
     pub owner: String,
     /// The service's share of its ports.
     pub ports: Vec<PublishedPorts>,
+    /// Whether the service's label opts out.
+    pub has_opted_out: bool,
 }
 
 /// The way in which the choices cover a container.
@@ -71,6 +75,7 @@ impl Default for Choices {
             excluded: BTreeSet::new(),
             excluded_ports: BTreeMap::new(),
             ports: BTreeMap::new(),
+            refused_ports: BTreeMap::new(),
             containers: BTreeMap::new(),
             is_pool_full: false,
             names: BTreeMap::new(),
@@ -96,9 +101,14 @@ impl Choices {
         if let Some(name) = key.strip_prefix(':') {
             return !self.ports.contains_key(name);
         }
+        self.is_empty() || self.excludes(key)
+    }
+
+    /// Returns whether `--undo` has named the service `key` or its project.
+    pub(crate) fn excludes(&self, key: &str) -> bool {
         let project = key.split_inclusive('/').next().unwrap_or(key);
         let is_excluded = self.excluded.contains(key) || self.excluded.contains(project);
-        self.is_empty() || (is_excluded && !self.chosen.contains_key(key))
+        is_excluded && !self.chosen.contains_key(key)
     }
 
     /// Returns whether a label or `--undo` refuses `container`, whose namespace belongs to `owner`.
@@ -167,8 +177,10 @@ impl Choices {
         }
         for service in services.iter().filter(|service| service.pid.is_some() && !service.container.is_one_off()) {
             let key = service.container.key();
-            match service.behind.clone().filter(|_| !service.published.is_empty()) {
-                Some(owner) => self.sidecars.insert(key, SidecarPorts { owner, ports: service.published.clone() }),
+            let ports = service.published.clone();
+            let has_opted_out = service.container.has_opted_out();
+            match service.behind.clone().filter(|_| !ports.is_empty() || service.is_left_out) {
+                Some(owner) => self.sidecars.insert(key, SidecarPorts { owner, ports, has_opted_out }),
                 None => self.sidecars.remove(&key),
             };
         }

@@ -2,10 +2,12 @@
 //!
 //! A service that kept asking for another's name would get it as soon as its owner restarts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use model::mdns::MdnsStatus;
+use model::mdns::{self, MdnsName, MdnsStatus};
 use model::web::MAX_NAME_BYTES;
+use model::{Endpoint, compose};
 use serde::{Deserialize, Serialize};
 
 use crate::names::hostname;
@@ -20,8 +22,8 @@ const HOST_BYTES: usize = 20;
 pub struct NameHistory {
     /// The names that it got, and keeps whatever else claims them later.
     pub held: BTreeSet<String>,
-    /// The names that another had first.
-    pub taken: BTreeSet<String>,
+    /// The names that another had first, each with its address.
+    pub taken: BTreeMap<String, IpAddr>,
 }
 
 impl Choices {
@@ -31,13 +33,13 @@ impl Choices {
     }
 
     pub(crate) fn is_taken(&self, key: &str, name: &str) -> bool {
-        self.history.get(key).is_some_and(|history| history.taken.contains(name))
+        self.history.get(key).is_some_and(|history| history.taken.contains_key(name))
     }
 
-    /// Records that another machine answers for `name`, unless the service `key` had it first.
-    pub fn remember_taken(&mut self, key: &str, name: &str) {
+    /// Records that the machine at `owner` answers for `name`, unless the service `key` had it first.
+    pub fn remember_taken(&mut self, key: &str, name: &str, owner: IpAddr) {
         if !self.holds(key, name) {
-            self.history.entry(key.to_owned()).or_default().taken.insert(name.to_owned());
+            self.history.entry(key.to_owned()).or_default().taken.insert(name.to_owned(), owner);
         }
     }
 
@@ -53,9 +55,31 @@ impl Choices {
         let own = self.history.entry(key.clone()).or_default();
         own.held.retain(is_wanted);
         own.held.extend(held.into_iter().cloned());
-        for (name, _) in status.conflicts.iter().filter(|(name, _)| is_wanted(name)) {
-            self.remember_taken(key, name);
+        for (name, owner) in status.conflicts.iter().filter(|(name, _)| is_wanted(name)) {
+            self.remember_taken(key, name, *owner);
         }
+    }
+
+    /// Returns the names that a local `endpoint` asks for. A service that has moved from `expose` to the network itself
+    /// keeps those that it was given, and still leaves the taken ones alone.
+    pub fn names_of(&self, endpoint: &Endpoint) -> Vec<MdnsName> {
+        let mut names = mdns::names(endpoint);
+        let Some(history) = former_key(endpoint).and_then(|key| self.history.get(&key)) else { return names };
+        let Some(owner) = names.last().map(|name| name.owner.clone()) else { return names };
+
+        names.retain(|name| !history.taken.contains_key(&name.label));
+        for label in &history.held {
+            if names.iter().all(|name| name.label != *label) {
+                names.push(MdnsName { label: label.clone(), owner: owner.clone() });
+            }
+        }
+        // The first name is the one in the URL.
+        let labeled = endpoint.url_labels().name;
+        names.sort_by_key(|name| {
+            let position = history.held.iter().position(|held| *held == name.label);
+            (labeled.as_ref() != Some(&name.label), position.unwrap_or(usize::MAX))
+        });
+        names
     }
 
     /// Returns `name` or, if that was taken when the service `key` asked for it, `NAME-HOST`.
@@ -72,7 +96,19 @@ impl Choices {
 
     /// Returns the name that the service `key` would have in place of `name`, if another machine had not had it.
     pub fn displaced_name(&self, key: &str, name: &str, lan: &Lan) -> Option<&str> {
-        let mut taken = self.history.get(key)?.taken.iter().map(String::as_str);
+        let mut taken = self.history.get(key)?.taken.keys().map(String::as_str);
         taken.find(|wanted| self.available_name(key, wanted, lan) == name)
+    }
+}
+
+/// Returns the key under which the container of an ordinary `endpoint` may have been exposed.
+fn former_key(endpoint: &Endpoint) -> Option<String> {
+    let labels = &endpoint.options.labels;
+    if endpoint.exposed.is_some() || !endpoint.has_runtime() || endpoint.container.rootless || labels.is_one_off() {
+        return None;
+    }
+    match labels.project().zip(labels.get(compose::SERVICE)) {
+        Some((project, service)) => Some(format!("{project}/{service}")),
+        None => Some(endpoint.container.name.as_ref()?.to_string()),
     }
 }

@@ -1,6 +1,8 @@
 //! The ports of the host that no runtime publishes: those of containers on the host's network, and those that the user
 //! has named.
 
+use std::collections::BTreeMap;
+
 use model::web::WebPort;
 use model::{PortProtocol, PublishedPorts};
 
@@ -88,7 +90,7 @@ pub(crate) fn of_container(
 pub fn named_ports(services: &[Service], choices: &Choices, lan: &Lan) -> Vec<NamedPort> {
     let mut named = Vec::new();
     for (name, &web) in &choices.ports {
-        let refused_by = refusal(web, services, lan).map(|service| service.container.name.clone());
+        let refused_by = lasting_refusal(name, web, services, choices, lan);
         let mut target = Target::of_host_port(name, &choices.available_name(&key(name), name, lan), web);
         if refused_by.is_some() {
             target.exposed.forwards.clear();
@@ -98,12 +100,41 @@ pub fn named_ports(services: &[Service], choices: &Choices, lan: &Lan) -> Vec<Na
     named
 }
 
+impl Choices {
+    /// Records which named ports are refused.
+    pub fn remember_refusals(&mut self, services: &[Service], lan: &Lan) {
+        let mut refused = BTreeMap::new();
+        for (name, &web) in &self.ports {
+            if let Some(container) = lasting_refusal(name, web, services, self, lan) {
+                refused.insert(name.clone(), container);
+            }
+        }
+        self.refused_ports = refused;
+    }
+}
+
+/// Returns the container that keeps the port `name` closed. Its absence proves nothing, because it may be restarting,
+/// or its runtime may be slow. Only another service on that port does.
+fn lasting_refusal(name: &str, web: WebPort, services: &[Service], choices: &Choices, lan: &Lan) -> Option<String> {
+    if is_permitted(web, services) {
+        return None;
+    }
+    let current = refusal(web, services, lan).map(|service| &service.container.name);
+    current.or(choices.refused_ports.get(name)).cloned()
+}
+
+/// Returns whether the host's port `web` leads to a running service that was not left out.
+fn is_permitted(web: WebPort, services: &[Service]) -> bool {
+    let permitted = services.iter().filter(|service| service.pid.is_some() && !service.is_left_out);
+    permitted.flat_map(|service| &service.published).any(|ports| ports.overlaps(&single(PortProtocol::Tcp, web.port)))
+}
+
 /// Returns a running service that was left out, and that may be behind the host's port `web`.
 pub(crate) fn refusal<'a>(web: WebPort, services: &'a [Service], lan: &Lan) -> Option<&'a Service> {
     let port = single(PortProtocol::Tcp, web.port);
     let has_port = |all: &[PublishedPorts]| all.iter().any(|ports| lan.reaches(ports) && ports.overlaps(&port));
     let running = || services.iter().filter(|service| service.pid.is_some());
-    if running().any(|service| !service.is_left_out && has_port(&service.published)) {
+    if is_permitted(web, services) {
         return None;
     }
 

@@ -149,6 +149,8 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
             _ => group.ports_of(container, choices, lan),
         };
         let selection = choices.selection(container, owner);
+        // The container that had its network was replaced, so it waits like a stopped one until it is replaced too.
+        let is_stranded = owner.id == container.id && matches!(container.namespace, Namespace::SharedWith(_));
 
         let decided = check_attachable(container, owner, choices, lan)
             .and_then(|()| choose_port(container, owner, &published, choices, lan));
@@ -161,7 +163,7 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
             container: container.clone(),
             is_fault: is_fault(&decision, selection),
             decision,
-            pid: container.pid.and(owner.pid),
+            pid: if is_stranded { None } else { container.pid.and(owner.pid) },
             behind: (owner.id != container.id).then(|| owner.name.clone()),
             is_left_out: choices.leaves_out(container, owner),
             names: Vec::new(),

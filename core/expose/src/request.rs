@@ -67,6 +67,7 @@ impl Choices {
                 next.add(&key, &flags, containers, lan)?;
             }
         }
+        next.remember_refusals(&plan(containers, &next, lan), lan);
         Ok((next, concerned))
     }
 
@@ -140,6 +141,7 @@ impl Choices {
             return Err(Error::Invalid(format!("{problem}; hint: expose that container instead")));
         }
 
+        self.refused_ports.remove(name);
         self.ports.insert(name.clone(), web);
         Ok(key)
     }

@@ -4,7 +4,7 @@
 
 use model::{PortProtocol, PublishedPorts};
 
-use crate::{Choices, Container, Lan, Namespace, ports};
+use crate::{Choices, Container, Lan, Namespace, SidecarPorts, ports};
 
 /// Parts of the names of containers that only provide a network. The last is that of a Podman pod.
 const GATEWAYS: [&str; 6] = ["vpn", "gluetun", "wireguard", "tailscale", "tunnel", "-infra"];
@@ -14,6 +14,15 @@ pub(crate) struct Group<'a> {
     /// The container that has the networks and publishes the ports.
     pub(crate) owner: &'a Container,
     sidecars: Vec<&'a Container>,
+}
+
+/// The former sidecars of a group. Any of them can return before the daemon notices.
+#[derive(Default)]
+struct Absent<'a> {
+    /// The applications behind a VPN container that are being replaced.
+    awaited: Vec<&'a SidecarPorts>,
+    /// Those that the user has left out.
+    refused: Vec<&'a SidecarPorts>,
 }
 
 impl<'a> Group<'a> {
@@ -29,8 +38,8 @@ impl<'a> Group<'a> {
     /// Returns the ports of `member` that the host has open on the LAN.
     pub(crate) fn ports_of(&self, member: &Container, choices: &Choices, lan: &Lan) -> Vec<PublishedPorts> {
         let open: Vec<PublishedPorts> = self.owner.published.iter().copied().filter(|it| lan.reaches(it)).collect();
-        let awaited = self.ports_of_absent_sidecars(choices);
-        if self.sidecars.is_empty() && awaited.is_empty() && member.id == self.owner.id {
+        let Absent { awaited, refused } = self.absent_sidecars(choices);
+        if self.sidecars.is_empty() && awaited.is_empty() && refused.is_empty() && member.id == self.owner.id {
             return open;
         }
 
@@ -43,6 +52,7 @@ impl<'a> Group<'a> {
                 claims.push(((PortProtocol::Tcp, web.port), other));
             }
         }
+        let named: Vec<_> = claims.iter().map(|(port, _)| *port).collect();
         for &other in &members {
             if self.is_left_out(other, choices) || (other.id != self.owner.id && !self.is_helper(other, choices)) {
                 claims.extend(other.declared.iter().map(|port| (*port, other)));
@@ -54,14 +64,17 @@ impl<'a> Group<'a> {
             own.any(|&((_, port), _)| ports::may_serve_web(port) && ports::find(&open, port).is_some())
         };
         let likely = self.likely_server(choices, has_page);
-        let has_refusal = members.iter().any(|other| self.is_left_out(other, choices));
+        let has_refusal = !refused.is_empty() || members.iter().any(|other| self.is_left_out(other, choices));
 
         let mut own = Vec::new();
         for single in open.iter().flat_map(|ports| ports.singles()) {
             let port = (single.protocol, single.endpoint);
+            if any_has(&refused, &single) && !named.contains(&port) {
+                continue;
+            }
             let server = match claims.iter().find(|(claimed, _)| *claimed == port) {
                 Some((_, server)) => server,
-                None if likely.id == self.owner.id && awaited.iter().any(|ports| ports.overlaps(&single)) => continue,
+                None if likely.id == self.owner.id && any_has(&awaited, &single) => continue,
                 None if !has_refusal => likely,
                 None if self.owner.declared.contains(&port) && !is_gateway(self.owner) && !self.owner.net_admin => {
                     self.owner
@@ -76,15 +89,19 @@ impl<'a> Group<'a> {
         PublishedPorts::merged(own)
     }
 
-    /// Returns the ports that a VPN container publishes for applications that are being replaced.
-    fn ports_of_absent_sidecars(&self, choices: &Choices) -> Vec<PublishedPorts> {
-        let mut ports = Vec::new();
-        for (key, share) in choices.sidecars.iter().filter(|(_, share)| share.owner == self.owner.name) {
-            if (is_gateway(self.owner) || self.owner.net_admin) && self.sidecars.iter().all(|it| it.key() != *key) {
-                ports.extend(&share.ports);
+    fn absent_sidecars<'c>(&self, choices: &'c Choices) -> Absent<'c> {
+        let mut absent = Absent::default();
+        for (key, share) in &choices.sidecars {
+            if share.owner != self.owner.name || self.sidecars.iter().any(|it| it.key() == *key) {
+                continue;
+            }
+            if share.has_opted_out || choices.excludes(key) {
+                absent.refused.push(share);
+            } else if is_gateway(self.owner) || self.owner.net_admin {
+                absent.awaited.push(share);
             }
         }
-        ports
+        absent
     }
 
     fn is_left_out(&self, member: &Container, choices: &Choices) -> bool {
@@ -114,6 +131,10 @@ impl<'a> Group<'a> {
         let is_finished = sidecar.pid.is_none() && !is_service;
         is_finished || (sidecar.image == self.owner.image && !is_gateway(self.owner) && !self.owner.net_admin)
     }
+}
+
+fn any_has(shares: &[&SidecarPorts], port: &PublishedPorts) -> bool {
+    shares.iter().flat_map(|share| &share.ports).any(|ports| ports.overlaps(port))
 }
 
 fn is_gateway(container: &Container) -> bool {

@@ -59,6 +59,8 @@ pub struct ExposedService {
     pub name: Option<String>,
     /// The name that it would have if that had not been taken.
     pub taken_name: Option<String>,
+    /// The other machine that has `taken_name`, such as `container films on nas` or `the device at 192.168.1.7`.
+    pub taken_by: Option<String>,
     /// Its URL, if it has a web port.
     pub url: Option<String>,
     /// The container's port to which the URL leads.

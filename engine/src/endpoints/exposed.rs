@@ -9,7 +9,7 @@ use expose::{Choices, Lan, Target};
 use ledger::{Holder, Input};
 use model::mdns::MdnsStatus;
 use model::view::EndpointView;
-use model::{Endpoint, EndpointId, ErrorCode, LinkName, Name, Network, NetworkId, mdns};
+use model::{Endpoint, EndpointId, ErrorCode, LinkName, Name, Network, NetworkId};
 use store::Txn;
 
 use crate::addresses::{claims, docker_assignments, slots};
@@ -17,15 +17,13 @@ use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::detach;
+use crate::managers::dns::mdns::container_at;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
 use crate::request::EndpointRequest;
 use crate::schema::access;
 use crate::views::objects;
 use crate::{Error, persist, schema};
-
-/// The key of the [`Choices`] in the embedded store. They concern only this host.
-const CHOICES: &str = "expose/";
 
 /// An address that only a default route covers (RFC 5737).
 const DISTANT_ADDRESS: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 254);
@@ -47,10 +45,7 @@ impl<'a> Exposed<'a> {
     /// # Errors
     /// Fails if the record cannot be read or is invalid.
     pub fn choices(self) -> Result<Choices, Error> {
-        match self.cx.local.get(CHOICES).map_err(Error::store("read", CHOICES))? {
-            Some(entry) => schema::read(CHOICES, &entry.value),
-            None => Ok(Choices::default()),
-        }
+        access::expose_choices(&*self.cx.local)
     }
 
     /// Replaces the user's choices.
@@ -58,8 +53,10 @@ impl<'a> Exposed<'a> {
     /// # Errors
     /// Fails if the embedded store cannot be written.
     pub fn save(self, choices: &Choices) -> Result<(), Error> {
-        let txn = Txn::new().put(CHOICES, schema::json(choices));
-        access::commit_to(&*self.cx.local, "save", "the list of exposed services", txn)
+        let txn = Txn::new().put(access::EXPOSE_CHOICES, schema::json(choices));
+        access::commit_to(&*self.cx.local, "save", "the list of exposed services", txn)?;
+        self.managers.dns.set_given_names(self.cx, choices);
+        Ok(())
     }
 
     /// Returns the network `reference`.
@@ -112,7 +109,7 @@ impl<'a> Exposed<'a> {
         lan.network = Some(network.id.clone());
         for endpoint in registry.endpoints.on(&network.id).into_iter().filter(|it| it.exposed.is_none()) {
             lan.containers.extend(endpoint.container.id.as_ref().map(Name::to_string));
-            lan.names.extend(mdns::names(endpoint).into_iter().map(|name| name.label));
+            lan.names.extend(self.managers.dns.permitted_names(self.cx, endpoint).into_iter().map(|name| name.label));
         }
         lan
     }
@@ -146,6 +143,15 @@ impl<'a> Exposed<'a> {
     pub fn is_own_address(self, id: &NetworkId, address: IpAddr) -> bool {
         let registry = self.cx.registry.lock();
         registry.networks.get(id).is_some_and(|network| slots::find(&registry, network, address).is_some())
+    }
+
+    /// Names whatever has `address` on `lan`, with its host if that is in the cluster.
+    pub fn describe_neighbor(self, lan: &Lan, address: IpAddr) -> String {
+        let registry = self.cx.registry.lock();
+        match lan.network.as_ref().and_then(|network| container_at(&registry, network, address)) {
+            Some(name) => format!("container {name}"),
+            None => format!("the device at {address}"),
+        }
     }
 
     /// Returns the view of an endpoint, unless it has been detached.

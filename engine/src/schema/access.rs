@@ -70,3 +70,14 @@ pub(crate) fn delete_index_keys(store: &dyn Store, mut txn: Txn, endpoint: &Endp
     }
     Ok(txn)
 }
+
+/// The key of the choices of `trunkline expose` in the embedded store. They concern only this host.
+pub(crate) const EXPOSE_CHOICES: &str = "expose/";
+
+/// Reads the choices of `trunkline expose` from the embedded store.
+pub(crate) fn expose_choices(local: &dyn Store) -> Result<expose::Choices, Error> {
+    match local.get(EXPOSE_CHOICES).map_err(Error::store("read", EXPOSE_CHOICES))? {
+        Some(entry) => super::read(EXPOSE_CHOICES, &entry.value),
+        None => Ok(expose::Choices::default()),
+    }
+}

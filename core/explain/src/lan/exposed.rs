@@ -11,7 +11,7 @@ use crate::observation::Route;
 use crate::path::{Path, Tested};
 use crate::query::Outcome;
 use crate::url::Url;
-use crate::{Cause, Error, Status, Step, StepKind, containers, remedy, step, web};
+use crate::{Cause, Error, Status, Step, StepKind, containers, processes, remedy, step, web};
 
 /// How long to wait for the exposed address once the old URL has responded, in milliseconds.
 const WAIT_MS: u32 = 3300;
@@ -110,7 +110,9 @@ impl<'a> Exposed<'a> {
         let name = &self.side.name;
         let selector = crate::runtime::Selector::Id(runtime, name.clone());
         if let Some(found) = containers::on_host(case, &self.host.host, selector).pop() {
-            return found.obstacle(case);
+            // A page needs more than the handshake, which a paused container still completes.
+            let paused = || Some(processes::paused(case, &found.side(case))?.with_status(Status::Failed));
+            return found.obstacle(case).or_else(|| if case.url.is_some() { paused() } else { None });
         }
 
         let listed = case.observer.exposed()?.services.into_iter().find(|it| it.address == Some(self.asked.ip()))?;

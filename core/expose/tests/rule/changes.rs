@@ -25,13 +25,18 @@ impl Exposed {
 
         let mut exposed =
             Self { server, endpoints: Vec::new(), listeners: Vec::new(), known: [Runtime::Docker].into() };
-        for change in changes(&exposed.situation(0)).into_values() {
+        exposed.attach();
+        exposed
+    }
+
+    /// Creates the missing endpoints.
+    fn attach(&mut self) {
+        for change in changes(&self.situation(0)).into_values() {
             if let Change::Attach(target) = change {
-                exposed.endpoints.push(endpoint(exposed.endpoints.len(), target));
+                self.endpoints.push(endpoint(self.endpoints.len(), target));
             }
         }
-        exposed.server.choices.remember_containers(&exposed.endpoints);
-        exposed
+        self.server.choices.remember_containers(&self.endpoints);
     }
 
     fn situation(&self, idle_seconds: u64) -> Situation {
@@ -157,4 +162,47 @@ fn full_pool_stops_only_new_services_until_the_next_request() {
     assert_eq!(exposed.after(0, &["old 1:80", "new 2:80"]), "attach old");
     exposed.server.run("--all").unwrap();
     assert_eq!(exposed.after(0, &["old 1:80", "new 2:80"]), "attach new, attach old");
+}
+
+#[test]
+fn port_of_a_sidecar_that_was_left_out_stays_closed_while_it_is_replaced() {
+    let others = ["vpn 1:8989 2:7878", "sonarr behind=vpn declares=8989"];
+    for radarr in ["radarr behind=vpn declares=7878", "radarr behind=vpn trunkline.expose=false"] {
+        let mut exposed = Exposed::with(&[others[0], others[1], radarr]);
+        if !radarr.ends_with("false") {
+            exposed.server.run("--undo radarr").unwrap();
+            exposed.endpoints.remove(0);
+        }
+        assert_eq!(exposed.after(0, &others), "", "{radarr}");
+
+        exposed.server.run("sonarr --port=7878").unwrap();
+        assert!(exposed.after(0, &others).starts_with("update sonarr 80>2"));
+    }
+}
+
+#[test]
+fn refused_port_reopens_only_for_another_service_or_on_request() {
+    let mut exposed = Exposed::with(&[]);
+    exposed.server.run("--name=alias --port=1").unwrap();
+    exposed.server.containers = vec![container("secret 1:80")];
+    exposed.server.run("--undo secret").unwrap();
+    exposed.attach();
+
+    assert_eq!(exposed.after(0, &[]), "");
+    assert_eq!(exposed.after(0, &["secret 1:80 stopped", "db 1:5432 stopped"]), "");
+    assert_eq!(exposed.after(0, &["db 1:5432"]), "update :alias 80>1 1>1");
+    exposed.server.containers.clear();
+    exposed.server.run("alias").unwrap();
+    assert_eq!(exposed.after(0, &[]), "update :alias 80>1 1>1");
+    exposed.server.run("--undo alias").unwrap();
+    assert_eq!(exposed.after(0, &[]), "release :alias");
+}
+
+#[test]
+fn application_keeps_its_url_while_only_its_vpn_container_is_replaced() {
+    let mut exposed = Exposed::with(&["vpn 1:8989", "sonarr behind=vpn declares=8989"]);
+    for _ in 0..2 {
+        assert_eq!(exposed.after(9, &["vpn 1:8989", "sonarr behind=removed declares=8989"]), "");
+        exposed.server.urls();
+    }
 }

@@ -134,6 +134,9 @@ fn own_paths() -> BTreeSet<PathBuf> {
     let mut paths = vec![crate::cached(""), env::temp_dir(), env!("CARGO_MANIFEST_DIR").into()];
     paths.extend(env::current_dir());
     paths.extend(env::current_exe());
+    // Only rustup sets CARGO_HOME.
+    paths.extend(env::home_dir().map(|home| home.join(".cargo")));
+    paths.push(env!("CARGO").into());
     for (name, value) in env::vars_os() {
         if ["CARGO", "RUSTUP_", "TRUNKLINE_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             paths.push(value.into());

@@ -15,6 +15,8 @@ impl Manager for DnsManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
         self.load_presence(cx);
         self.load_down_hosts(cx);
+        // `check` reports a damaged record.
+        *self.given_names.lock() = crate::schema::access::expose_choices(&*cx.local).unwrap_or_default();
         Ok(())
     }
 

@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use expose::Choices;
 use ipnet::IpNet;
 use model::mdns::{self, MdnsEndpoint, MdnsName, MdnsStatus, SUFFIX};
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, Name, Network};
+use model::{Endpoint, EndpointId, FindingCode, Name, Network, NetworkId};
 
 use crate::context::Context;
 use crate::findings;
@@ -18,13 +19,6 @@ const SLAAC_PREFIX_LEN: u8 = 64;
 /// Returns whether this host uses multicast DNS on `network`.
 pub(super) fn is_enabled(registry: &Registry, network: &Network) -> bool {
     network.settings.mdns && !is_internal(network) && trust::is_accepted(registry, network)
-}
-
-/// Returns the names to publish for an endpoint. The host's is never one of them, even if nothing defends it.
-pub(super) fn permitted_names(cx: &Context, endpoint: &Endpoint) -> Vec<MdnsName> {
-    let mut names = mdns::names(endpoint);
-    names.retain(|name| !cx.this_host.is_called(&name.label));
-    names
 }
 
 /// Returns a link-local address that no other device uses. Nothing is ever sent to it, so it need not be assigned.
@@ -41,13 +35,32 @@ fn hostname_label(endpoint: &Endpoint) -> Option<String> {
 }
 
 impl DnsManager {
+    /// Returns the names to publish for an endpoint. The host's is never one of them, even if nothing defends it.
+    pub(crate) fn permitted_names(&self, cx: &Context, endpoint: &Endpoint) -> Vec<MdnsName> {
+        let is_local = endpoint.host == cx.this_host.id;
+        let mut names = if is_local { self.given_names.lock().names_of(endpoint) } else { mdns::names(endpoint) };
+        names.retain(|name| !cx.this_host.is_called(&name.label));
+        names
+    }
+
+    /// Applies the names that `trunkline expose` has given out to the services that have since moved to a network.
+    pub(crate) fn set_given_names(&self, cx: &Context, choices: &Choices) {
+        let registry = cx.registry.lock();
+        let previous = std::mem::replace(&mut *self.given_names.lock(), choices.clone());
+        for endpoint in registry.endpoints.values() {
+            if previous.names_of(endpoint) != choices.names_of(endpoint) {
+                registry.endpoints.republish(&endpoint.id);
+            }
+        }
+    }
+
     /// Describes an endpoint that has `addresses` to the DNS server's responder.
     pub(super) fn mdns_record(&self, cx: &Context, endpoint: &Endpoint, addresses: &[IpAddr]) -> MdnsEndpoint {
         let assigned = endpoint.ep_iface.addresses();
         let ipv6 = addresses.iter().filter(|address| address.is_ipv6());
         let advertised = ipv6.filter_map(|address| IpNet::new(*address, SLAAC_PREFIX_LEN).ok());
         MdnsEndpoint {
-            names: permitted_names(cx, endpoint),
+            names: self.permitted_names(cx, endpoint),
             mac: endpoint.ep_iface.mac,
             link_local: link_local(endpoint),
             held: self.mdns.lock().get(&endpoint.id).map(|status| status.held.clone()).unwrap_or_default(),
@@ -65,7 +78,7 @@ impl DnsManager {
             return;
         }
 
-        let wanted: Vec<String> = permitted_names(cx, endpoint).into_iter().map(|name| name.label).collect();
+        let wanted: Vec<String> = self.permitted_names(cx, endpoint).into_iter().map(|name| name.label).collect();
         status.held.retain(|label| wanted.contains(label));
         status.conflicts.retain(|(label, _)| wanted.contains(label));
         self.offer_to_router(cx, &registry, &status);
@@ -116,7 +129,7 @@ fn conflict(
     label: &str,
     address: IpAddr,
 ) -> Option<String> {
-    let container = container_at(registry, endpoint, address);
+    let container = container_at(registry, &endpoint.network, address);
     if status.held.iter().any(|held| held == label) {
         return Some(format!(
             "container {} also answers for {label}{SUFFIX}, so devices may connect to it instead; hint: stop that \
@@ -162,12 +175,12 @@ fn name_is_taken(endpoint: &Endpoint, label: &str, holder: &str) -> String {
     )
 }
 
-/// Returns the name of the container that has `address` on the network of `neighbor`, and any other host's.
-fn container_at(registry: &Registry, neighbor: &Endpoint, address: IpAddr) -> Option<String> {
-    let mut neighbors = names::ready_endpoints(registry).filter(|other| other.network == neighbor.network);
-    let network = registry.networks.get(&neighbor.network)?;
+/// Returns the name of the container that has `address` on the network `id`, and any other host's.
+pub(crate) fn container_at(registry: &Registry, id: &NetworkId, address: IpAddr) -> Option<String> {
+    let mut neighbors = names::ready_endpoints(registry).filter(|other| other.network == *id);
+    let network = registry.networks.get(id)?;
     let found = neighbors.find(|other| other.ips(network).contains(&address))?;
-    if found.host == neighbor.host {
+    if registry.endpoints.get(&found.id).is_some() {
         return Some(found.display_name());
     }
     let host = in_use::host_name(registry, &found.host).unwrap_or_else(|| "another host".into());

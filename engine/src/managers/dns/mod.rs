@@ -4,7 +4,7 @@ mod directory;
 mod down_hosts;
 pub(crate) mod findings;
 mod hooks;
-mod mdns;
+pub(crate) mod mdns;
 pub(crate) mod names;
 mod presence;
 mod records;
@@ -71,6 +71,8 @@ pub(crate) struct DnsManager {
     directory: Mutex<BTreeMap<String, DockerContainer>>,
     /// What the connected DNS server reports about `.local` names. No other lock is taken while this is held.
     mdns: Mutex<BTreeMap<EndpointId, MdnsStatus>>,
+    /// The record of the names that `trunkline expose` has given out. No other lock is taken while this is held.
+    given_names: Mutex<expose::Choices>,
     redirects: Mutex<redirect::Redirects>,
     /// Notified when a redirect is scheduled, and at shutdown.
     scheduled: Condvar,
@@ -105,6 +107,7 @@ impl DnsManager {
             upstreams: Mutex::default(),
             directory: Mutex::default(),
             mdns: Mutex::default(),
+            given_names: Mutex::default(),
             redirects: Mutex::default(),
             scheduled: Condvar::new(),
         }

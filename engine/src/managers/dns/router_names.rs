@@ -8,7 +8,6 @@ use model::mdns::{self, MdnsStatus};
 
 use crate::context::Context;
 use crate::managers::dns::DnsManager;
-use crate::managers::dns::mdns::permitted_names;
 use crate::registry::Registry;
 
 impl DnsManager {
@@ -20,7 +19,7 @@ impl DnsManager {
         }
 
         let hostname = short_hostname(endpoint);
-        let mut wanted: Vec<String> = permitted_names(cx, endpoint).into_iter().map(|name| name.label).collect();
+        let mut wanted: Vec<String> = self.permitted_names(cx, endpoint).into_iter().map(|name| name.label).collect();
         wanted.sort_by_key(|label| Some(label) != hostname.as_ref());
 
         let mut names = Vec::new();

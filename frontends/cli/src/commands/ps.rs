@@ -103,8 +103,8 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         && endpoints.iter().any(|endpoint| endpoint.owner.is_some() || endpoint.exposed.is_some())
     {
         output::note(
-            "This lists only the containers of `trunkline run`. For those of Docker, Podman and CNI, run \
-             `trunkline status` or `trunkline endpoint ls`.",
+            "This lists only the containers of `trunkline run`.\n\
+             For the others, run `trunkline status` or `trunkline endpoint ls`.",
         );
     }
     Ok(0)

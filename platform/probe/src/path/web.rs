@@ -2,19 +2,22 @@
 //!
 //! The caller cannot choose the path, so nobody can use this to make a service do something, or to read a page.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use explain::query::WebResponse;
 use model::web::Scheme;
+use rustls::AlertDescription;
 
 use crate::path::{MAX_WAIT, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const MAX_HEAD_BYTES: usize = 32 << 10;
 const MAX_HEADERS: usize = 128;
-const MAX_REDIRECTS: usize = 6;
+/// The limit of browsers (Fetch Standard, section 4.4).
+const MAX_REDIRECTS: usize = 20;
 
 const HEADERS: &str = "User-Agent: Mozilla/5.0 (compatible; Trunkline)\r\nAccept: text/html,*/*\r\nConnection: close";
 
@@ -23,7 +26,8 @@ const HEADERS: &str = "User-Agent: Mozilla/5.0 (compatible; Trunkline)\r\nAccept
 struct Head {
     status: u16,
     location: Option<String>,
-    sets_cookie: bool,
+    /// The cookies that it sets, by name.
+    cookies: BTreeMap<String, String>,
 }
 
 /// Asks `server` for the page `/` of `host`, and follows the redirects that stay there. Fails if it cannot connect.
@@ -34,28 +38,37 @@ pub(crate) fn browse(server: SocketAddr, scheme: Scheme, host: &str) -> io::Resu
 
     let deadline = Instant::now() + MAX_WAIT;
     let mut path = "/".to_owned();
-    let mut visited = Vec::new();
-    loop {
+    let mut jar = BTreeMap::new();
+    for _ in 0..=MAX_REDIRECTS {
         let socket = TimedStream { stream: TcpStream::connect_timeout(&server, CONNECT_TIMEOUT)?, deadline };
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{HEADERS}\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{}{HEADERS}\r\n\r\n", cookie_header(&jar));
         let result = match scheme {
             Scheme::Http => exchange(socket, &request),
             Scheme::Https => exchange(tls::connect(socket, host)?, &request),
         };
-        let Head { status, location, sets_cookie } = match result {
+        let Head { status, location, cookies } = match result {
             Ok(head) => head,
             Err(error) => return Ok(classify(&error)),
         };
 
-        // The next page may depend on the cookie, which is not sent back.
-        let may_follow = status / 100 == 3 && !sets_cookie && visited.len() < MAX_REDIRECTS;
         let next = location.as_deref().and_then(|location| local_path(&format!("{scheme}://{host}"), &path, location));
-        let Some(next) = next.filter(|_| may_follow) else { return Ok(WebResponse::Http { status, location }) };
-        visited.push(std::mem::replace(&mut path, next));
-        if visited.contains(&path) {
-            return Ok(WebResponse::RedirectLoop);
-        }
+        let Some(next) = next.filter(|_| status / 100 == 3) else { return Ok(WebResponse::Http { status, location }) };
+        path = next;
+        jar.extend(cookies);
     }
+    Ok(WebResponse::RedirectLoop)
+}
+
+/// Returns the line that sends the cookies back, on which the next page may depend.
+fn cookie_header(jar: &BTreeMap<String, String>) -> String {
+    let pairs: Vec<String> = jar.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if pairs.is_empty() { String::new() } else { format!("Cookie: {}\r\n", pairs.join("; ")) }
+}
+
+/// Returns the name and the value in a `Set-Cookie` header (RFC 6265 section 5.2).
+fn cookie(header: &httparse::Header<'_>) -> Option<(String, String)> {
+    let (name, value) = std::str::from_utf8(header.value).ok()?.split(';').next()?.split_once('=')?;
+    Some((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 /// Returns the path to which `location` leads from the page `current`, if that is clearly on the same `origin`.
@@ -104,9 +117,9 @@ fn parse(mut bytes: &[u8]) -> io::Result<Option<Head>> {
         let parsed = lenient.parse_response(&mut response, bytes).map_err(|_| ErrorKind::InvalidData)?;
         let (httparse::Status::Complete(length), Some(status)) = (parsed, response.code) else { return Ok(None) };
         if status >= 200 {
-            let header = |name| response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
-            let location = header("location").map(|header| String::from_utf8_lossy(header.value).into_owned());
-            return Ok(Some(Head { status, location, sets_cookie: header("set-cookie").is_some() }));
+            let headers = |name| response.headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name));
+            let location = headers("location").next().map(|header| String::from_utf8_lossy(header.value).into_owned());
+            return Ok(Some(Head { status, location, cookies: headers("set-cookie").filter_map(cookie).collect() }));
         }
         bytes = &bytes[length..];
     }
@@ -115,6 +128,7 @@ fn parse(mut bytes: &[u8]) -> io::Result<Option<Head>> {
 fn classify(error: &io::Error) -> WebResponse {
     match (error.get_ref().and_then(|inner| inner.downcast_ref()), error.kind()) {
         (Some(rustls::Error::InvalidMessage(_)), _) | (None, ErrorKind::InvalidData) => WebResponse::Other,
+        (Some(rustls::Error::AlertReceived(AlertDescription::HandshakeFailure)), _) => WebResponse::NoCommonCipher,
         (Some(reason), _) => WebResponse::HandshakeFailed(reason.to_string()),
         (None, ErrorKind::WouldBlock | ErrorKind::TimedOut) => WebResponse::Silent,
         (None, _) => WebResponse::Closed,
@@ -161,7 +175,7 @@ mod tests {
         let response = b"HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 308 Moved\r\nLOCATION: /a\r\n\r\n";
         assert_eq!(
             parse(response).unwrap(),
-            Some(Head { status: 308, location: Some("/a".into()), sets_cookie: false })
+            Some(Head { status: 308, location: Some("/a".into()), cookies: BTreeMap::new() })
         );
         assert_eq!(parse(&response[..50]).unwrap(), None);
         assert_eq!(classify(&parse(b"SSH-2.0-OpenSSH\r\n").unwrap_err()), WebResponse::Other);

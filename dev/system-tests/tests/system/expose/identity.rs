@@ -42,7 +42,8 @@ fn service_does_not_wait_for_a_name_that_was_taken() {
 
     server.run("early", "-p 8001:80");
     assert!(server.node.ok("expose --all --dry-run").contains("http://early-h0.local"));
-    assert!(server.node.ok("expose --all").contains("early.local was taken, so early gets early-h0.local."));
+    let printed = server.node.ok("expose --all");
+    assert!(printed.contains("taken by the device at 192.168.1.1, so early gets early-h0.local."), "{printed}");
     assert!(server.node.daemon.cli(["expose", "early", "--name", "late"]).unwrap().stderr.contains("192.168.1.11"));
     server.run("late", "-p 8002:80");
     let address = server.resolve("late-h0");
@@ -56,4 +57,16 @@ fn service_does_not_wait_for_a_name_that_was_taken() {
     assert!(server.node.ok("expose --all").contains("http://late-h0.local"));
     assert_eq!(server.resolve("late-h0"), address);
     assert!(mdns::ask(&lan.laptop, LAPTOP, "late").is_empty());
+
+    server.add_lan_to_docker();
+    server.node.docker("rm -f late");
+    server.run("late", "--network lan");
+    let names_on_lan = || {
+        let own = server.node.endpoints().into_iter().find(|endpoint| !endpoint["exposed"].is_object());
+        own.map(|endpoint| endpoint["mdns_names"].to_string()).unwrap_or_default()
+    };
+    until!(names_on_lan() == r#"["late-h0.local"]"#);
+    assert_eq!(server.resolve("late-h0"), address);
+    server.node.ok("expose --undo late");
+    until!(names_on_lan() == r#"["late.local"]"#);
 }

@@ -12,10 +12,13 @@ use crate::fixtures::dual_stack::DualStackLan;
 type Program = fn(&str) -> &'static str;
 
 const OK: &str = "HTTP/1.1 200 OK\r\n\r\n";
+const BAD_GATEWAY: &str = "HTTP/1.1 502 Bad Gateway\r\n\r\n";
+const NEW_VISITOR: &str = "HTTP/1.1 302 Found\r\nSet-Cookie: id=7; Path=/\r\nLocation: /\r\n\r\n";
 const MOVED: &str = "HTTP/1.1 302 Found\r\nLocation: /web/\r\n\r\n";
 
 /// Each service with its program, the text that `explain` must print, and whether `check` must warn.
-const SERVICES: [(&str, Program, &str, bool); 7] = [
+const SERVICES: [(&str, Program, &str, bool); 8] = [
+    ("shop", |request| if request.contains("Cookie: id=7\r") { BAD_GATEWAY } else { NEW_VISITOR }, "status 502", true),
     ("films", |request| if request.starts_with("GET /web/ ") { OK } else { MOVED }, "Reachable", false),
     ("login", |_| "HTTP/1.1 401 Unauthorized\r\n\r\n", "Reachable", false),
     ("api", |_| "HTTP/1.1 404 Not Found\r\n\r\n", "status 404. [http_error]", false),
@@ -56,8 +59,8 @@ fn reachable_means_that_a_page_opens() {
     }
     server.node.ok("expose --all");
 
-    let report = wait_for("three warnings", || {
-        Some(output(&server, "check")).filter(|it| it.matches("page_failed").count() >= 3)
+    let report = wait_for("four warnings", || {
+        Some(output(&server, "check")).filter(|it| it.matches("page_failed").count() >= 4)
     });
     for (name, _, verdict, is_reported) in SERVICES {
         let url = format!("http://{name}.local");
@@ -70,6 +73,11 @@ fn reachable_means_that_a_page_opens() {
     testkit::until!(output(&server, "check").contains("`trunkline expose login --scheme http`"));
     let from_bridge = output(&server, "explain login http://films.local");
     assert!(from_bridge.contains("Unreachable"), "{from_bridge}");
+
+    server.node.docker("pause films");
+    let paused = output(&server, "explain http://films.local");
+    server.node.docker("unpause films");
+    assert!(paused.contains("docker unpause films"), "{paused}");
 }
 
 #[test]
@@ -83,6 +91,10 @@ fn failed_handshakes_and_reversed_ports_are_named_on_lan() {
     testkit::until!(output(&server, "check").contains("fails the TLS handshake"));
     let explained = output(&server, "explain https://vault.local");
     assert!(explained.contains("[tls_failed]"), "{explained}");
+
+    // A server with only older cipher suites sends this one, and a browser may still open it.
+    serve(&server.run("old", "--network lan --label trunkline.port=443"), 443, |_| "\x15\x03\x03\x00\x02\x02\x28");
+    testkit::until!(output(&server, "explain https://old.local").contains("Inconclusive"));
 
     serve(&server.run("films", "--network lan -p 8096:80"), 8096, |_| OK);
     server.resolve("films");

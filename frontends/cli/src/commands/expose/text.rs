@@ -49,7 +49,8 @@ pub(super) fn print_exposed(report: &ExposeReport, request: &ExposeRequest) -> R
 
     for service in chosen(report) {
         if let Some((taken, name)) = service.taken_name.as_ref().zip(service.name.as_ref()) {
-            output::line(&format!("{taken} was taken, so {} gets {name}.", owner(service)))?;
+            let by = service.taken_by.as_ref().map(|other| format!(" by {other}")).unwrap_or_default();
+            output::line(&format!("{taken} was taken{by}, so {} gets {name}.", owner(service)))?;
         }
     }
     for service in report.services.iter().filter(|service| service.state == ExposeState::Skipped) {

@@ -117,7 +117,7 @@ fn cells(service: &Service) -> [Cell; 5] {
 
 fn open_ports(service: &Service) -> String {
     let mut entries = Vec::new();
-    for open in &service.open {
+    for open in service.open.iter().filter(|open| !open.ports.is_empty()) {
         let audience = match open.to {
             Audience::Lan => "LAN",
             Audience::Policy => "by policy",

@@ -65,7 +65,8 @@ impl Exposer {
         let is_new = view.is_none() && !situation.choices.containers.contains_key(key);
         let address = view.as_ref().and_then(|it| it.ips().next());
         let taken_name = label(&planned).and_then(|label| taken_name(situation, key, label));
-        let described = ExposedService { taken_name, is_new, address, ..planned };
+        let taken_by = taken_name.as_deref().and_then(|name| self.owner_of(situation, key, name));
+        let described = ExposedService { taken_name, taken_by, is_new, address, ..planned };
         let is_wanted = described.state == ExposeState::Pending;
 
         let progress = self.progress.lock();
@@ -84,6 +85,12 @@ impl Exposer {
             Some(view) if is_wanted => as_attached(described, &view, may_be_probing),
             _ => described,
         }
+    }
+
+    /// Describes the machine that had `name` when the service `key` asked for it.
+    fn owner_of(&self, situation: &Situation, key: &str, name: &str) -> Option<String> {
+        let address = situation.choices.history.get(key)?.taken.get(name.strip_suffix(SUFFIX)?)?;
+        Some(self.engine.exposed().describe_neighbor(&situation.lan, *address))
     }
 
     /// Returns whether the background thread currently follows `runtime`.
@@ -151,7 +158,8 @@ fn planned_rows(situation: &Situation) -> Vec<(String, ExposedService)> {
     for NamedPort { target, refused_by } in expose::named_ports(services, choices, lan) {
         let mut row = row(&target, ExposeState::Pending);
         if let Some(container) = refused_by {
-            let hint = format!("run `trunkline expose --undo {}`", row.container);
+            let hint =
+                format!("run `trunkline expose --undo {0}` or, if that is gone, `trunkline expose {0}`", row.container);
             row = as_failed(row, format!("its port may belong to {container}, which was left out; hint: {hint}"));
         }
         rows.push((target.exposed.service, row));
@@ -183,6 +191,7 @@ fn row(target: &Target, state: ExposeState) -> ExposedService {
         url: target.options.web_scheme.zip(name.as_ref()).map(|(scheme, name)| format!("{scheme}://{name}")),
         name,
         taken_name: None,
+        taken_by: None,
         port: target.options.web_port,
         forwards: target.exposed.forwards.clone(),
         is_new: false,

@@ -51,11 +51,11 @@ impl Exposer {
 
         for TakenName { service, name, owner } in self.taken_names(&after, &concerned) {
             if request.url.name.is_some() {
-                let message =
-                    format!("{name}{SUFFIX} is already in use by the device at {owner}; hint: choose another name");
+                let owner = exposed.describe_neighbor(&after.lan, owner);
+                let message = format!("{name}{SUFFIX} is already in use by {owner}; hint: choose another name");
                 return Err(ApiError::invalid(message).with_code(ErrorCode::InvalidArgument));
             }
-            after.choices.remember_taken(&service, &name);
+            after.choices.remember_taken(&service, &name, owner);
         }
         let after = self.situation(after.choices, &listing);
 

@@ -136,6 +136,7 @@ impl Exposer {
         let mut choices = situation.choices.clone();
         choices.remember_names(&situation.services);
         choices.remember_sidecars(&situation.services);
+        choices.remember_refusals(&situation.services, &situation.lan);
         choices.remember_containers(&situation.endpoints);
         choices.containers.retain(|key, _| !situation.is_undone(key));
         if choices != stored

@@ -80,6 +80,6 @@ fn is_broken(endpoint: &EndpointView, response: &WebResponse) -> bool {
         WebResponse::Http { status: 400 | 421 | 503, .. } | WebResponse::HandshakeFailed(_) | WebResponse::Other => {
             is_asked_for
         }
-        WebResponse::Http { .. } | WebResponse::Closed | WebResponse::Silent => false,
+        WebResponse::Http { .. } | WebResponse::Closed | WebResponse::Silent | WebResponse::NoCommonCipher => false,
     }
 }
