@@ -90,6 +90,7 @@ pub(super) fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
     use kernel::Error::*;
     match error {
         Step { error, .. } => kernel_error_code(error),
+        kernel::Error::LimitReached { .. } => ErrorCode::LimitExceeded,
         Rejected { .. } if error.is_limit() => ErrorCode::LimitExceeded,
         MissingModule { .. } | MissingTrafficControl { .. } => ErrorCode::KernelModuleMissing,
         NoIpv6 { .. } | NoPortFilter { .. } => ErrorCode::Unsupported,

@@ -79,7 +79,8 @@ impl Outage {
         }
     }
 
-    /// Returns whether either side found a certificate to be expired or not valid yet, as rustls words it.
+    /// Returns whether either side found a certificate to be expired or not valid yet, as rustls words it. The HTTP/2
+    /// library passes a TLS alert on only as text.
     fn suggests_wrong_clock(&self) -> bool {
         ["CertificateExpired", "certificate expired", "not valid yet"].iter().any(|words| self.reason.contains(words))
     }

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use model::NamespaceId;
 use plan::LinkTag;
 
-use crate::explain_limit;
+use crate::{Limit, explain_limit};
 
 /// A failed kernel operation. Each message is one line that names the operation, the object and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The kernel rejected a request.
-    #[error("{op}: {}", reason(op, *errno, extack.as_deref()))]
+    #[error("{op}: {}", reason(*errno, extack.as_deref()))]
     Rejected {
         /// The failed operation, such as `link add eth0 (macvlan on eth9)`.
         op: String,
@@ -20,6 +20,14 @@ pub enum Error {
         errno: i32,
         /// The kernel's error message from the netlink extended acknowledgment, if any.
         extack: Option<String>,
+    },
+    /// The kernel rejected a request because of one of its limits.
+    #[error("{op}: {limit}")]
+    LimitReached {
+        /// The failed operation.
+        op: String,
+        /// The limit.
+        limit: Limit,
     },
     /// The kernel does not support this link kind.
     #[error("{op}: the kernel does not support {kind} interfaces; hint: load the module with `modprobe {module}`")]
@@ -172,6 +180,7 @@ impl Error {
     pub fn errno(&self) -> Option<i32> {
         match self.cause() {
             Self::Rejected { errno, .. } => Some(*errno),
+            Self::LimitReached { limit, .. } => Some(limit.errno()),
             _ => None,
         }
     }
@@ -193,7 +202,7 @@ impl Error {
 
     /// Returns whether a kernel limit was reached, which the message then names.
     pub fn is_limit(&self) -> bool {
-        matches!(self.cause(), Self::Rejected { op, errno, .. } if explain_limit(op, *errno).is_some())
+        matches!(self.cause(), Self::LimitReached { .. }) || self.errno().and_then(explain_limit).is_some()
     }
 
     /// Returns whether the kernel lacks support for the link kind.
@@ -216,8 +225,8 @@ fn errno_text(errno: i32) -> String {
     }
 }
 
-fn reason(op: &str, errno: i32, extack: Option<&str>) -> String {
-    if let Some(limit) = explain_limit(op, errno) {
+fn reason(errno: i32, extack: Option<&str>) -> String {
+    if let Some(limit) = explain_limit(errno) {
         return limit.to_owned();
     }
     match extack {

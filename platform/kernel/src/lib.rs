@@ -37,7 +37,7 @@ mod workers;
 pub use error::Error;
 pub use event::{KernelEvent, MissTarget};
 pub use hardware::machine;
-pub use limits::explain_limit;
+pub use limits::{Limit, explain_limit};
 pub use multicast::{Multicast, Snooped};
 pub use namespace::Namespace;
 pub use netns::{Netns, SandboxPath};

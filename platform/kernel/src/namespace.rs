@@ -14,7 +14,7 @@ use rustix::fs::{self, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{Error, SandboxPath, docker, user_namespace};
+use crate::{Error, Limit, SandboxPath, docker, user_namespace};
 
 /// NSFS_MAGIC of linux/magic.h.
 const NSFS_MAGIC: u64 = 0x6e73_6673;
@@ -35,7 +35,7 @@ const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLO
 const CURRENT: &str = "/proc/thread-self/ns/net";
 
 fn open_error(path: impl Into<PathBuf>, errno: Errno) -> Error {
-    let limit = crate::explain_limit("open", errno.raw_os_error());
+    let limit = crate::explain_limit(errno.raw_os_error());
     let reason = limit.map_or_else(|| io::Error::from(errno).to_string(), str::to_owned);
     Error::NotANamespace { path: path.into(), reason }
 }
@@ -248,7 +248,7 @@ impl Namespace {
         let home = Self::current()?;
         // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
-            .map_err(|errno| Error::io("create network namespace", &errno.into()))?;
+            .map_err(|errno| Error::io("create network namespace", &errno.into()).limited_by(Limit::Namespaces))?;
         Ok(NamespaceGuard { home, thread: PhantomData })
     }
 

@@ -21,7 +21,7 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> R
 }
 
 fn spawn_error(program: &str, op: &str, error: &io::Error) -> Error {
-    let limit = error.raw_os_error().and_then(|errno| crate::explain_limit(op, errno));
+    let limit = error.raw_os_error().and_then(crate::explain_limit);
     let reason = match error.kind() {
         io::ErrorKind::NotFound => not_found(package(program)),
         _ => limit.map_or_else(|| error.to_string(), str::to_owned),

@@ -100,7 +100,7 @@ fn bind_ports(cx: &Context, endpoint: &Endpoint) -> Result<Vec<PortReservation>,
 }
 
 fn bind_error(port: u16, error: &io::Error) -> Error {
-    let limit = error.raw_os_error().and_then(|errno| kernel::explain_limit("bind", errno));
+    let limit = error.raw_os_error().and_then(kernel::explain_limit);
     let (code, reason) = match limit {
         Some(limit) => (ErrorCode::LimitExceeded, limit.to_owned()),
         None => (ErrorCode::PortInUse, format!("{error}; hint: choose another port")),

@@ -49,7 +49,8 @@ impl State {
 
         for (step, op) in ops.iter().enumerate() {
             self.counts.ops += 1;
-            self.apply_op(key, tag, op).map_err(|error| Error::Step { step, error: Box::new(error) })?;
+            self.apply_op(key, tag, op)
+                .map_err(|error| Error::Step { step, error: Box::new(error.with_limit_of(op)) })?;
         }
 
         Ok(self.tagged(key, tag).map(|link| LinkRef {

@@ -71,7 +71,7 @@ pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Res
 /// Applies `ops`, and returns the link and a socket in its namespace. Errors count steps from `first_step`.
 fn run(mut editor: LinkEditor<'_>, ops: &[Op], first_step: usize) -> Result<(Option<LinkRef>, Option<Socket>), Error> {
     for (step, op) in (first_step..).zip(ops) {
-        editor.apply_op(op).map_err(|error| Error::Step { step, error: Box::new(error) })?;
+        editor.apply_op(op).map_err(|error| Error::Step { step, error: Box::new(error.with_limit_of(op)) })?;
     }
 
     if ops.last() == Some(&Op::DelLink) {

@@ -11,7 +11,7 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_bind_
 use rustix::net::netdevice::name_to_index;
 
 use super::{Rtnl, delete, host, links, observe};
-use crate::{Error, Namespace, SandboxPath, namespace};
+use crate::{Error, Limit, Namespace, SandboxPath, namespace};
 
 /// Whether a sysctl must exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -192,7 +192,8 @@ fn share(directory: &Path) -> Result<(), Error> {
 fn in_new_namespace(path: &Path, forwards: bool) -> Result<(), Error> {
     let _guard = Namespace::enter_new()?;
     configure(forwards)?;
-    mount_bind("/proc/thread-self/ns/net", path).map_err(|errno| refused("mount network namespace on", path, errno))
+    mount_bind("/proc/thread-self/ns/net", path)
+        .map_err(|errno| refused("mount network namespace on", path, errno).limited_by(Limit::Mounts))
 }
 
 /// Brings up `lo` and writes the sysctls in the calling thread's new namespace.

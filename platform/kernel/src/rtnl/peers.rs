@@ -12,7 +12,7 @@ use super::neighbors::{Change, ObservedEntry, RTM_NEWNEIGH, Table};
 use super::socket::{NetlinkError, Socket};
 use super::{Rtnl, bridge_fdb, host, links, neighbors, observe};
 use crate::namespace::Namespace;
-use crate::{Error, SandboxPath, describe};
+use crate::{Error, Limit, SandboxPath, describe};
 
 /// The number of messages per send, chosen by measurement. Smaller batches need more system calls, and larger ones need
 /// larger kernel allocations.
@@ -246,7 +246,7 @@ pub(super) fn program(socket: &mut Socket, ops: &[PeerOp]) -> Result<(), Error> 
         None => Ok(()),
         Some((step, error)) => {
             let op = ops.get(step).map(describe::peer_op).unwrap_or_default();
-            Err(Error::Step { step, error: Box::new(error.with_op(op)) })
+            Err(Error::Step { step, error: Box::new(error.with_op(op).limited_by(Limit::Neighbors)) })
         }
     }
 }

@@ -14,7 +14,7 @@ use rustix::net::{
 
 use super::socket::Socket;
 use super::{links, observe, routes};
-use crate::{Error, RouteTo};
+use crate::{Error, Limit, RouteTo};
 
 /// The number of echo requests sent within a probe's timeout.
 const ATTEMPTS: u32 = 3;
@@ -60,7 +60,8 @@ pub(super) fn open(address: IpAddr) -> Result<OwnedFd, Error> {
 /// Returns whether `address` replies to an echo request within `timeout` (RFC 792, RFC 4443 section 4.1). The
 /// request is padded to `size` bytes, including the IP header.
 pub(super) fn probe(socket: &OwnedFd, address: IpAddr, size: u32, timeout: Duration) -> Result<bool, Error> {
-    let with_op = |errno: Errno| Error::refused(format!("probe {address}"), errno.raw_os_error());
+    let with_op =
+        |errno: Errno| Error::refused(format!("probe {address}"), errno.raw_os_error()).limited_by(Limit::Neighbors);
     // A connected socket receives packets only from this address.
     match connect(socket, &SocketAddrAny::from(SocketAddr::new(address, 0))) {
         Err(errno) if is_unreachable(errno) => return Ok(false),

@@ -31,7 +31,7 @@ use super::watch_rules::RulesWatcher;
 use super::watched::Watched;
 use crate::namespace::Namespace;
 use crate::stream::Publisher;
-use crate::{Error, Events, KernelEvent};
+use crate::{Error, Events, KernelEvent, Limit};
 
 const HOST_GROUPS: [u32; 2] = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_RULE];
 
@@ -131,7 +131,7 @@ impl Watcher {
                     Err(error) => tracing::error!(%error, "failed to start watching for kernel network changes"),
                 }
             })
-            .map_err(|error| Error::io("start a thread", &error))?;
+            .map_err(|error| Error::io("start a thread", &error).limited_by(Limit::Threads))?;
         Ok(Self { shared, waker, thread: Some(thread) })
     }
 
