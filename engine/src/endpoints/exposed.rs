@@ -132,6 +132,17 @@ impl<'a> Exposed<'a> {
         exposed.filter(|endpoint| !registry.endpoints.is_changing(&endpoint.id)).cloned().collect()
     }
 
+    /// Lists the endpoints of the network `reference`, if all of them are this host's exposed ones.
+    pub fn sole_users_of(self, reference: &str) -> Vec<Endpoint> {
+        let registry = self.cx.registry.lock();
+        let Ok(network) = registry.network(reference) else { return Vec::new() };
+        let local = registry.endpoints.on(&network.id);
+        if local.iter().any(|endpoint| endpoint.exposed.is_none()) || !registry.remote.on(&network.id).is_empty() {
+            return Vec::new();
+        }
+        local.into_iter().cloned().collect()
+    }
+
     /// Returns which names `endpoint` holds, and which belong to other machines.
     pub fn name_status(self, endpoint: &Endpoint) -> Option<MdnsStatus> {
         let mut status = self.managers.dns.mdns_status(&endpoint.id)?;

@@ -79,11 +79,12 @@ pub(super) async fn define_network(State(app): State<App>, path: Reference, uri:
 pub(super) async fn remove_network(State(app): State<App>, path: Reference, uri: Uri) -> ApiResult {
     let reference = reference(path)?;
     let force = flag(&uri, "force")?;
-    if force {
-        app.call(|engine| Ok(engine.force_remove_network(&reference)?))
-    } else {
-        app.call(|engine| Ok(engine.remove_network(&reference)?))
-    }
+    app.call(|engine| {
+        if let Some(exposer) = &app.exposer {
+            exposer.vacate(&reference)?;
+        }
+        Ok(if force { engine.force_remove_network(&reference) } else { engine.remove_network(&reference) }?)
+    })
 }
 
 pub(super) async fn connect(

@@ -71,3 +71,19 @@ fn full_pool_is_named_and_left_to_other_devices() {
     assert!(run("expose").stderr.contains("has stopped taking addresses"));
     assert!(run("expose second").success());
 }
+
+#[test]
+fn network_can_be_replaced_while_its_services_are_stopped() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.run("web", PORTS);
+    server.node.ok("expose web --name films");
+    let address = server.resolve("films");
+    assert!(server.node.daemon.cli(["network", "rm", "lan"]).unwrap().stderr.contains("network_in_use"));
+
+    server.node.docker("stop -t 0 web");
+    server.node.ok("network rm lan");
+    create_lan(&server.node.daemon, "macvlan");
+    server.node.docker("start web");
+    assert_eq!(server.resolve("films"), address);
+}

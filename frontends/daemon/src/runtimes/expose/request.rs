@@ -68,6 +68,24 @@ impl Exposer {
         Ok(ExposeReport { undo: undo_arguments(&before, &after), ..report })
     }
 
+    /// Detaches the addresses of stopped services from a `network` that is to be removed, if it has no other endpoints.
+    /// Unlike `--undo`, this keeps their names and leases for a network that replaces it.
+    pub(crate) fn vacate(&self, network: &str) -> Result<(), engine::Error> {
+        let exposed = self.engine.exposed();
+        let endpoints = exposed.sole_users_of(network);
+        if endpoints.is_empty() {
+            return Ok(());
+        }
+
+        let situation = self.situation(exposed.choices()?, &self.read_runtimes(SHORT_TIMEOUT));
+        if endpoints.iter().all(|endpoint| situation.is_idle(endpoint)) {
+            for endpoint in &endpoints {
+                exposed.detach(&endpoint.id)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the addresses that `after` no longer has, and describes what their services had.
     fn undo(
         &self,
