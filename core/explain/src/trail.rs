@@ -60,8 +60,8 @@ fn extend(round: &Round, hops: &[Hop<'_>], trail: &mut Vec<usize>, best: &mut Ve
     }
 }
 
-/// Counts the times that `trail` leaves a namespace and returns to it unseen. The request for an exposed address arrives
-/// on the parent twice, so its sightings can also be chained in the wrong order, with such a detour.
+/// Counts the times that `trail` leaves a namespace and returns to it unseen. The request for an exposed address
+/// arrives on the parent twice, so its sightings can also be chained in the wrong order, with such a detour.
 fn detours(hops: &[Hop<'_>], trail: &[usize]) -> usize {
     let pairs = trail.windows(2).map(|pair| (hops[pair[0]], hops[pair[1]]));
     pairs.filter(|(from, to)| from.seen.outgoing && !to.seen.outgoing && from.at.site == to.at.site).count()

@@ -1,6 +1,7 @@
 //! Provides servers such as Docker and etcd without installing them, because their packages would start a service.
 //!
-//! The packages are unpacked into the cache. Only the commands that [`crate::lab::wrap`] returns see their files, in `/usr`.
+//! The packages are unpacked into the cache. Only the commands that [`crate::lab::wrap`] returns see their files, in
+//! `/usr`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -9,7 +9,8 @@ use std::{env, fs, io};
 
 use rustix::mount::{MountFlags, mount, mount_bind_recursive};
 
-/// The directories in which the machine's own Docker, Podman, Avahi or Trunkline keep state or plugins, and their modes.
+/// The directories in which the machine's own Docker, Podman, Avahi or Trunkline keep state or plugins, and their
+/// modes.
 const STATE_DIRECTORIES: [(&str, u32); 6] = [
     ("/dev/shm", 0o1777),
     ("/opt", 0o755),

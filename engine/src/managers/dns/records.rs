@@ -89,7 +89,8 @@ impl DnsManager {
     }
 }
 
-/// Returns an endpoint's aliases, followed by its container's hostname and short ID, and the name of its Nomad task group.
+/// Returns an endpoint's aliases, followed by its container's hostname and short ID, and the name of its Nomad task
+/// group.
 fn aliases(cx: &Context, endpoint: &Endpoint) -> Vec<String> {
     let mut aliases: Vec<String> = endpoint.aliases.iter().map(Name::to_string).collect();
     if let Some(hostname) = &endpoint.container.hostname

@@ -1,4 +1,5 @@
-//! One module for each command, and the definitions from which the parser, help, completions and man pages are generated.
+//! One module for each command, and the definitions from which the parser, help, completions and man pages are
+//! generated.
 
 mod address;
 mod bug_report;

@@ -1,6 +1,7 @@
 //! The HTTP API. [`paths`] lists every route of the API socket.
 //!
-//! `public` and `viewer` are the subsets for other users, `rootless` has its own socket, and `queries` serves other hosts.
+//! `public` and `viewer` are the subsets for other users, `rootless` has its own socket, and `queries` serves other
+//! hosts.
 
 pub(crate) mod accounts;
 mod cluster;

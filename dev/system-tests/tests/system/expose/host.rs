@@ -25,7 +25,8 @@ const DISTURBANCES: [(&str, &str); 8] = [
     ("wg-quick", WG_QUICK),
     (
         "a firewall that overwrites all marks",
-        "nft 'table ip marks { chain c { type filter hook prerouting priority -150; ct mark set 7 meta mark set 7; }; }'",
+        "nft 'table ip marks { chain c { type filter hook prerouting priority -150; \
+         ct mark set 7 meta mark set 7; }; }'",
     ),
     ("a deleted table", "nft delete table inet trunkline-expose"),
     (

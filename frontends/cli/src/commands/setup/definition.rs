@@ -54,9 +54,9 @@ fn check_private(plan: &DryRun) -> Result<(), Error> {
     };
     let parent = &plan.parent;
     let message = format!(
-        "{parent} has the default route, but its subnet {public} is not private, so containers there may be open to the \
-         internet; hint: choose your LAN from `trunkline parent ls`, and run `trunkline setup --parent INTERFACE`. To use \
-         {parent} anyway, name it there"
+        "{parent} has the default route, but its subnet {public} is not private, so containers there may be open to \
+         the internet; hint: choose your LAN from `trunkline parent ls`, and run `trunkline setup --parent INTERFACE`. \
+         To use {parent} anyway, name it there"
     );
     Err(super::failure(ErrorCode::ParentRequired, message))
 }

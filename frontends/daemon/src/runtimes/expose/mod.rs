@@ -111,8 +111,8 @@ pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> Result<(Arc<Exposer
 }
 
 impl Exposer {
-    /// Describes all containers. Asks the runtimes only if the background thread does not follow them, and then waits up
-    /// to `timeout` for each response.
+    /// Describes all containers. Asks the runtimes only if the background thread does not follow them, and then waits
+    /// up to `timeout` for each response.
     pub(crate) fn list(&self, timeout: Duration) -> Result<ExposeReport, engine::Error> {
         let is_complete = |listing: &Listing| {
             self.inventories(timeout).iter().all(|it| listing.known.contains(&it.runtime) || !it.is_running())

@@ -151,7 +151,8 @@ fn report_closed(
             "nothing listens on port {port} in the container; hint: check that number, and run `{runtime} logs {name}`"
         ),
         _ if endpoint.exposed.is_some() => format!(
-            "nothing listens on port {port} of the host; hint: start its program, or run `trunkline expose --undo {name}`"
+            "nothing listens on port {port} of the host; hint: start its program, or run \
+             `trunkline expose --undo {name}`"
         ),
         _ => format!("nothing listens on port {port} in the container; hint: check that number, and read its log"),
     };
