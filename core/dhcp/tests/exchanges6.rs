@@ -85,6 +85,15 @@ fn only_the_leases_own_server_can_revoke_it() {
 }
 
 #[test]
+fn other_server_cannot_revoke_a_lease_in_its_reply_to_a_rebind() {
+    let mut server = server();
+    let mut lease = leased(run(&mut server, Goal::Obtain));
+    lease.server.0.push(1);
+    server.pool.clear();
+    assert!(matches!(run(&mut server, Goal::Rebind(lease)), Outcome::TimedOut(_)));
+}
+
+#[test]
 fn outcome_includes_server_status_when_pool_is_empty() {
     let mut server = server();
     server.pool.clear();

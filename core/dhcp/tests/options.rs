@@ -143,3 +143,13 @@ fn unusual_values_are_accepted() {
     frame[40] ^= 0xff;
     assert!(Reply::read(&frame).is_some());
 }
+
+#[test]
+fn address_without_a_mask_has_that_of_its_class() {
+    for (first, expected) in [(10, 8), (128, 16), (191, 16), (192, 24)] {
+        let mut reply = Reply::read(&ack(&[], &[], &[])).unwrap();
+        reply.address = [first, 16, 0, 9].into();
+        let lease = reply.lease(&LeaseClient::new(MAC, MAC), Timestamp(0), &Policy::default()).unwrap();
+        assert_eq!(lease.address.prefix_len(), expected);
+    }
+}

@@ -15,6 +15,7 @@ struct Exposed {
     endpoints: Vec<Endpoint>,
     listeners: Vec<Listener>,
     known: BTreeSet<Runtime>,
+    unread: BTreeSet<String>,
 }
 
 impl Exposed {
@@ -23,8 +24,13 @@ impl Exposed {
         server.run("--all").unwrap();
         server.urls();
 
-        let mut exposed =
-            Self { server, endpoints: Vec::new(), listeners: Vec::new(), known: [Runtime::Docker].into() };
+        let mut exposed = Self {
+            server,
+            endpoints: Vec::new(),
+            listeners: Vec::new(),
+            known: [Runtime::Docker].into(),
+            unread: [].into(),
+        };
         exposed.attach();
         exposed
     }
@@ -46,7 +52,7 @@ impl Exposed {
             choices: self.server.choices.clone(),
             endpoints: self.endpoints.clone(),
             known: self.known.clone(),
-            unread: BTreeSet::new(),
+            unread: self.unread.clone(),
             idle: [].into(),
             lan,
         };
@@ -205,4 +211,40 @@ fn application_keeps_its_url_while_only_its_vpn_container_is_replaced() {
         assert_eq!(exposed.after(9, &["vpn 1:8989", "sonarr behind=removed declares=8989"]), "");
         exposed.server.urls();
     }
+}
+
+#[test]
+fn endpoint_follows_its_own_container_or_service() {
+    let first = "p/web 1:80 name=p-web-2 id=w2";
+    let replica = "p/web 2:80 id=w1";
+    let mut exposed = Exposed::with(&[first]);
+    assert_eq!(exposed.after(0, &[first, "wiki 3:80"]), "attach wiki");
+    assert_eq!(exposed.after(0, &[replica, first]), "");
+    assert_eq!(exposed.after(0, &[replica, &format!("{first} stopped")]), "update p/web 80>2 2>2");
+    assert_eq!(exposed.after(0, &["p/web 1:80 name=temporary id=w3 stopped"]), "");
+    assert_eq!(exposed.after(0, &["wiki 3:80"]), "attach wiki");
+
+    let mut exposed = Exposed::with(&["old 1:80 id=c1"]);
+    assert_eq!(exposed.after(0, &["new 1:80 id=c1"]), "update old 80>1 1>1");
+}
+
+#[test]
+fn container_whose_state_is_unknown_changes_nothing() {
+    let mut exposed = Exposed::with(&["a 1:80 id=a1"]);
+    exposed.unread.extend(["a1".to_owned(), "b1".to_owned()]);
+    assert_eq!(exposed.after(9999, &["a 2:80 id=a1", "b 3:80 id=b1"]), "");
+    assert_eq!(exposed.after(9999, &[]), "");
+}
+
+#[test]
+fn program_on_the_host_takes_a_port_whatever_else_is_running() {
+    let mut exposed = Exposed::with(&["p/films 1:80", "wiki 2:80"]);
+    exposed.listen(1, None, false);
+    assert_eq!(exposed.after(9, &["p/films 1:80 stopped", "wiki 2:80"]), "update p/films");
+}
+
+#[test]
+fn label_of_a_vpn_container_releases_the_applications_behind_it() {
+    let mut exposed = Exposed::with(&["vpn 1:80", "a behind=vpn"]);
+    assert_eq!(exposed.after(0, &["vpn 1:80 trunkline.expose=false", "a behind=vpn"]), "release a");
 }

@@ -4,6 +4,8 @@
 
 mod changes;
 mod names;
+mod ports;
+mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,12 +38,15 @@ fn container(line: &str) -> Container {
     for word in words {
         match word.split_once('=') {
             Some(("name", name)) => container.name = name.into(),
+            Some(("id", id)) => container.id = id.into(),
             Some(("image", image)) => container.image = image.into(),
             Some(("network", "host")) => container.namespace = Namespace::Host,
             Some(("network", name)) => container.networks = [name.into()].into(),
             Some(("behind", owner)) => container.namespace = Namespace::SharedWith(owner.into()),
             Some(("declares", port)) => container.declared = [(PortProtocol::Tcp, port.parse().unwrap())].into(),
             Some((key, value)) => container.labels.extend([(key.into(), value.into())]),
+            None if word == "net_admin" => container.net_admin = true,
+            None if word == "podman" => container.runtime = Runtime::Podman,
             None if word == "stopped" => container.pid = None,
             None => container.published.push(word.parse().unwrap()),
         }

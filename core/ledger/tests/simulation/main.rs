@@ -13,6 +13,7 @@ mod invariants;
 mod leases;
 mod loans;
 mod promises;
+mod rules;
 mod world;
 
 use proptest::prelude::*;
