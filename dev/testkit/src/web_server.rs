@@ -33,14 +33,16 @@ impl WebServer {
         command.envs(std::env::var_os(PAGE_ENV).map(|page| (PAGE_ENV, page)));
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut server = Self { process: command::spawn(command).map_err(failed())?, banner: String::new() };
-        let stdout = server.process.stdout.take().map(BufReader::new);
+        // The pipe stays open, because the server prints more after its URL.
+        let stdout = server.process.stdout.as_mut().map(BufReader::new);
         for line in stdout.into_iter().flat_map(BufRead::lines) {
-            server.banner += &(line.map_err(failed())? + "\n");
-            if !server.url().is_empty() {
-                return Ok(server);
+            let line = line.map_err(failed())?;
+            server.banner += &format!("{line}\n");
+            if line.starts_with("Open ") {
+                break;
             }
         }
-        Err(failed()(io::Error::other("the process exited")))
+        if server.url().is_empty() { Err(failed()(io::Error::other("the process exited"))) } else { Ok(server) }
     }
 
     /// Returns the page's URL, including the token in the fragment.

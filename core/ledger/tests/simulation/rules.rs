@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Container, MacAddr, Runtime, Timestamp};
+use model::{Container, ExposedTarget, MacAddr, Runtime, Timestamp};
 use trunkline_ledger::{Effect, Holder, Input, Keep, Ledger, Offer, Place, Rank, Reach, Slot, State, Stop};
 
 use crate::containers::{self, ENDPOINTS, holder};
@@ -64,7 +64,8 @@ impl Host {
 #[test]
 fn namesake_on_another_host_is_the_same_container_only_if_it_can_move() {
     let moved = holder(1, "web", Runtime::Podman);
-    let exposed = Holder { is_exposed: true, ..podman("web") };
+    let target = ExposedTarget { service: "web".into(), runtime: Some(Runtime::Podman), forwards: Vec::new() };
+    let exposed = Holder { runtime: None, ..podman("web") }.exposing(Some(&target));
     assert!(podman("web").is_same_container(&moved) && podman("web").is_same_container(&exposed));
     assert!(!exposed.is_same_container(&moved) && !moved.is_same_container(&exposed));
     assert!(!holder(0, "web", Runtime::Docker).is_same_container(&holder(1, "web", Runtime::Docker)));
@@ -213,4 +214,14 @@ fn ipv6_jobs_do_not_displace_an_ipv4_address() {
         host.end(number, stop(&format!("job{number}"), number, Keep::Bounded), true);
     }
     assert_eq!((host.slot(0).keep(), host.slot(1).keep()), (Keep::Bounded, Keep::No));
+}
+
+#[test]
+fn static_address_belongs_to_the_container_that_asked_for_it() {
+    let mut fixed = stop("dns", 0, Keep::No);
+    fixed.assignment.fixed = true;
+    let mut host = Host::default();
+    host.run(0, fixed);
+    host.hint(holder(1, "web", Runtime::Docker), 0);
+    assert!(host.slot(0).is_static() && !host.slot(0).is_owned_by(&holder(1, "web", Runtime::Docker)));
 }
