@@ -62,7 +62,6 @@ pub(super) fn read(text: &str, first_line: usize) -> Result<Option<Node>, ParseE
                 open.push((here, Vec::new()));
                 continue;
             }
-            Event::StreamEnd => break,
             _ => {}
         }
         let Some((line, value)) = complete_value(event, here, &mut open) else { continue };
