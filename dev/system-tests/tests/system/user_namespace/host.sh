@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs as PID 1 of new user, network and mount namespaces. $0 is the binary.
+# Runs as PID 1 of new user, network and mount namespaces. $0 is the binary, and descriptor 9 the outer network.
 trunkline() { "$0" "$@"; }
 fails() { ! "$@"; }
 reaches() { ip netns exec "$1" ping -c 1 -w 60 "$2"; }
@@ -54,3 +54,16 @@ echo '{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {name: c2},
     spec: {containerSelector: {matchLabels: {app: c2}}, policyTypes: [Egress]}}' >/run/policy.yaml
 trunkline policy apply -f /run/policy.yaml 2>&1 | grep 'BPF filter.*user namespace'
 test -z "$(trunkline policy ls -q)"
+
+# An LXC container's veth pair gives the outer namespace an ID. The search for a lost interface has no access to it.
+ln -s /proc/self/fd/9 /run/netns/outer
+ip netns set outer 77
+kill $daemon
+wait $daemon
+ip netns delete c4
+"$0" daemon --config /dev/null --state-dir /run/state &
+for _ in {1..60}; do
+    if trunkline network rm lan; then exit; fi
+    sleep 0.5
+done
+exit 1
