@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{Attachment, Endpoint, PortProtocol, Runtime};
-use serde_json::json;
 use trunkline_expose::{Change, Lan, Listener, Situation, Target, changes, plan};
 
 use super::{Server, container};
@@ -86,13 +85,35 @@ impl Exposed {
 }
 
 fn endpoint(number: usize, Target { exposed, container, aliases, options }: Target) -> Endpoint {
-    let id = format!("{number:064}");
-    let host = model::HostId::from_entropy(Default::default());
-    let record = json!({
-        "schema": 1, "id": id, "name": "e", "network": id, "ep_iface": {}, "host": host, "created": 0,
-        "attachment": Attachment::remote(),
-    });
-    Endpoint { exposed: Some(exposed), container, aliases, options, ..serde_json::from_value(record).unwrap() }
+    Endpoint {
+        schema: 1,
+        id: model::EndpointId::from_entropy([number as u8; 32]),
+        name: model::Container::field("endpoint").unwrap(),
+        network: model::NetworkId::from_entropy([0; 32]),
+        host: model::HostId::from_entropy([0; 32]),
+        exposed: Some(exposed),
+        container,
+        aliases,
+        options,
+        attachment: Attachment::remote(),
+        ep_iface: Default::default(),
+        locator: None,
+        owner: None,
+        ifname: None,
+        routes: None,
+        mtu: None,
+        learned: Vec::new(),
+        egress: Vec::new(),
+        namespace_routes: Vec::new(),
+        published: Vec::new(),
+        identified: false,
+        not_ready: false,
+        fixed: false,
+        static_mac: false,
+        route_priority: 0,
+        fingerprint: 0,
+        created: model::Timestamp(0),
+    }
 }
 
 #[test]
