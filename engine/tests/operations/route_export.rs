@@ -95,7 +95,7 @@ fn routes_return_after_the_kernel_has_deleted_them() {
     };
     // The daemon does not see the link down.
     let brief_flap = || {
-        kernel.exported_routes().unwrap().into_iter().for_each(|route| _ = kernel.set_exported(route, false));
+        kernel.lose_exported_routes("eth0");
         kernel.change_host_link("eth0", |_| ());
     };
     let recreate = || {
@@ -170,4 +170,20 @@ fn host_without_the_option_reads_no_routes_after_startup() {
     assert_eq!(codes(&fixture), []);
     fixture.disconnect("n", "c1").unwrap();
     assert!(!fixture.process.take_calls().iter().any(|call| call.contains("exported")));
+}
+
+#[test]
+fn route_that_returns_first_does_not_hide_the_loss_of_the_others() {
+    for name in ["c1", "c2"] {
+        let mut fixture = TestEngine::new();
+        start(&fixture);
+        // Work that is left over from the attaches would restore the routes too.
+        fixture.reopen();
+        fixture.engine.set_ready(Caller::ROOT, name, false).unwrap();
+
+        fixture.kernel().lose_exported_routes("eth0");
+        fixture.engine.set_ready(Caller::ROOT, name, true).unwrap();
+        fixture.kernel().change_host_link("eth0", |_| ());
+        until!(exported(&fixture) == BOTH);
+    }
 }

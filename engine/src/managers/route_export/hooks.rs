@@ -6,7 +6,7 @@ use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
-use crate::managers::route_export::{RouteExportManager, exported_endpoints, exporting_networks, missing_routes};
+use crate::managers::route_export::{RouteExportManager, exporting_networks, missing_routes, oldest_endpoint};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::{Error, findings};
@@ -31,6 +31,11 @@ impl Manager for RouteExportManager {
         self.reconcile_network(cx, network, parent_ready)
     }
 
+    fn remove_network(&self, _cx: &Context, network: &Network) -> Result<(), Error> {
+        self.may_lack_routes.lock().remove(&network.id);
+        Ok(())
+    }
+
     /// Follows the readiness of endpoints.
     fn on_changes(&self, cx: &Context, changes: &[Change]) {
         for change in changes {
@@ -51,6 +56,7 @@ impl Manager for RouteExportManager {
     ///
     /// A brief flap is reported only as a change of a link that is up, and so is an attach. The kernel deletes all
     /// routes at once, so testing those of the oldest endpoint tells the two apart without listing the table.
+    /// Another thread may have restored that endpoint's routes first, which counts as well.
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         let changed = match event {
             KernelEvent::LinkChanged(link) => Some(link.name.as_str()),
@@ -63,11 +69,9 @@ impl Manager for RouteExportManager {
             if changed.is_some() && network.parent.as_ref().map(|name| name.as_str()) != changed {
                 continue;
             }
-            let oldest =
-                exported_endpoints(&cx.registry.lock(), &network).min_by_key(|endpoint| endpoint.created).cloned();
-            let Some(oldest) = oldest else { continue };
-            let had_lost_routes = self.try_update(cx, &network, &oldest);
-            if had_lost_routes {
+            let Some(oldest) = oldest_endpoint(cx, &network) else { continue };
+            self.try_update(cx, &network, &oldest);
+            if self.may_lack_routes.lock().remove(&network.id) {
                 repairs.push(Repair::Network(network.id));
             }
         }
@@ -84,7 +88,7 @@ impl Manager for RouteExportManager {
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
         let mut result = Ok(());
         for (endpoint, _) in missing_routes(cx, network)? {
-            let updated = self.update(cx, network, &endpoint).map(drop);
+            let updated = self.update(cx, network, &endpoint);
             result = result.and(updated);
         }
         result
@@ -92,7 +96,7 @@ impl Manager for RouteExportManager {
 
     /// Adds the routes of an interface that has just been found, after a restart or because Docker has moved it.
     fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        self.update(cx, network, endpoint).map(drop)
+        self.update(cx, network, endpoint)
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {

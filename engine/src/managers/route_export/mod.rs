@@ -6,12 +6,12 @@
 
 mod hooks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use kernel::ExportedRoute;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, NetworkId};
 use parking_lot::Mutex;
 
 use crate::context::Context;
@@ -25,19 +25,21 @@ pub(crate) struct RouteExportManager {
     ///
     /// Held from each decision until the kernel has applied it, and therefore taken before the registry.
     is_empty: Mutex<bool>,
+    /// The networks whose oldest endpoint got a route since their parent's last event. The others may lack theirs.
+    may_lack_routes: Mutex<BTreeSet<NetworkId>>,
 }
 
 impl RouteExportManager {
-    /// Adds or removes the routes to the addresses of `endpoint`, and returns whether any changed.
+    /// Adds or removes the routes to the addresses of `endpoint`.
     ///
     /// The registry decides, because a removed endpoint's address may already belong to a new one.
-    fn update(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<bool, Error> {
-        let Some(link) = parent_index(cx, network)? else { return Ok(false) };
+    fn update(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let Some(link) = parent_index(cx, network)? else { return Ok(()) };
         let mut is_empty = self.is_empty.lock();
         *is_empty = false;
 
         // A failure in one address family must not affect the other.
-        let mut results = Vec::new();
+        let mut result = Ok(());
         for route in routes(cx, link, endpoint) {
             let registry = cx.registry.lock();
             let holder = holders(&registry, route.address).find(|holder| holder.network == network.id);
@@ -47,24 +49,20 @@ impl RouteExportManager {
             let is_exported = holder.is_some();
             drop(registry);
 
-            results.push(cx.kernel.set_exported(route, is_exported));
+            let changed = cx.kernel.set_exported(route, is_exported);
+            let was_added = is_exported && matches!(changed, Ok(true));
+            if was_added && oldest_endpoint(cx, network).is_some_and(|oldest| oldest.id == endpoint.id) {
+                self.may_lack_routes.lock().insert(network.id.clone());
+            }
+            result = result.and(changed.map(drop));
         }
-
-        let changes = results
-            .into_iter()
-            .collect::<Result<Vec<bool>, _>>()
-            .map_err(Error::kernel("update the exported routes of container", endpoint.display_name()))?;
-        Ok(changes.contains(&true))
+        result.map_err(Error::kernel("update the exported routes of container", endpoint.display_name()))
     }
 
     /// Like [`Self::update`], for callers that leave a failure to the next audit.
-    fn try_update(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> bool {
-        match self.update(cx, network, endpoint) {
-            Ok(changed) => changed,
-            Err(error) => {
-                tracing::warn!(%error, "failed to export routes; will retry");
-                false
-            }
+    fn try_update(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        if let Err(error) = self.update(cx, network, endpoint) {
+            tracing::warn!(%error, "failed to export routes; will retry");
         }
     }
 
@@ -170,6 +168,10 @@ fn exported_endpoints<'r>(registry: &'r Registry, network: &Network) -> impl Ite
         .on(&network.id)
         .into_iter()
         .filter(|endpoint| may_export(registry, endpoint) && is_reachable(registry, endpoint))
+}
+
+fn oldest_endpoint(cx: &Context, network: &Network) -> Option<Endpoint> {
+    exported_endpoints(&cx.registry.lock(), network).min_by_key(|endpoint| endpoint.created).cloned()
 }
 
 /// Returns the endpoints that have `address` and may have a route to it.

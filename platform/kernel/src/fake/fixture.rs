@@ -81,6 +81,14 @@ impl FakeKernel {
         state.publish(&KernelEvent::AddressesChanged);
     }
 
+    /// Deletes all exported routes of a host link at once, as a flap does before its event arrives.
+    pub fn lose_exported_routes(&self, name: &str) {
+        let mut state = self.state();
+        if let Some(link) = state.networks.get_mut(&HOST).and_then(|host| host.named_mut(name)) {
+            link.exported.clear();
+        }
+    }
+
     /// Adds a route through a host link.
     pub fn add_host_route(&self, name: &str, route: Route) {
         let mut state = self.state();
