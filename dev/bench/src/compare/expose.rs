@@ -24,11 +24,14 @@ const PUBLISHED: &str = "Docker's published port";
 const PLAIN_HOST: &str = "Docker alone";
 
 /// Unpacks nginx and Caddy from the root file system `$0` into the directory `$1`, with a page of 1 kB.
+///
+/// A master process of nginx would overwrite its environment, by which the lab finds the processes to stop.
 const UNPACK: &str = r#"
     for package in "$0"/var/cache/lab/nginx/*.deb "$0"/var/cache/lab/caddy/*.deb; do dpkg -x "$package" "$1"; done
     cd "$1"; head -c 1000 /dev/zero >page
     echo root:x:0:0::/:/ >etc/passwd; echo root:x:0: >etc/group
-    { echo 'user root; daemon off; pid /pid; events {} http { access_log off; keepalive_requests 1000000;'
+    { echo 'user root; daemon off; master_process off; pid /pid; events {}'
+      echo 'http { access_log off; keepalive_requests 1000000;'
       printf '%s_temp_path /;' client_body proxy fastcgi uwsgi scgi
       echo 'server { listen 8096; root /opt; } }'; } >nginx.conf"#;
 
