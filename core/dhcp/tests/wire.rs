@@ -97,12 +97,12 @@ fn v4_ignores_replies_for_another_client_transaction_or_address() {
 
 #[test]
 fn v6_ignores_replies_for_another_client_or_transaction() {
-    for (mut asker, is_own) in
+    for (mut sender, is_own) in
         [(exchange6(client(2), 0), false), (exchange6(client(1), 9), false), (exchange6(client(1), 0), true)]
     {
         let mut exchange = exchange6(client(1), 0);
         send(&mut exchange);
-        exchange.handle_frame(START, &server6().respond(&send(&mut asker)).unwrap());
+        exchange.handle_frame(START, &server6().respond(&send(&mut sender)).unwrap());
         assert_eq!(matches!(exchange.poll(START), Action::Send(_)), is_own);
     }
 }

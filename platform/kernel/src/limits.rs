@@ -16,7 +16,7 @@ pub enum Limit {
          hint: use another overlay, or run the container on another host"
     )]
     OverlayPorts,
-    /// The same for the egress bridge.
+    /// The egress bridge has no free port.
     #[error(
         "the egress bridge, which all overlays share, has reached the kernel's limit of 1,023 ports; hint: create \
          overlays that need no egress with --internal, or run the container on another host"

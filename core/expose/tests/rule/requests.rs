@@ -1,4 +1,4 @@
-//! Tests what the words of a command refer to, and what the user is told.
+//! Tests how command arguments select services, and the resulting messages.
 
 use trunkline_expose::plan;
 

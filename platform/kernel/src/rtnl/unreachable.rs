@@ -21,7 +21,7 @@ pub(super) fn delete(rtnl: &Rtnl, id: &NamespaceId, tag: LinkTag) -> Result<(), 
                 Ok(()) => {}
                 // The link (ENODEV) or the namespace (EINVAL) no longer exists.
                 Err(error) if matches!(error.errno, libc::ENODEV | libc::EINVAL) => {}
-                // In an unprivileged container, one candidate is its host's namespace, where no link of ours can be.
+                // In an unprivileged container, one candidate is its host's namespace, which has none of our links.
                 Err(error) if error.errno == libc::EACCES => {}
                 Err(error) => {
                     return Err(error.with_op(format!("delete interface with group {} in namespace {id}", tag.0)));
