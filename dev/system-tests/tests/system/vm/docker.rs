@@ -185,6 +185,11 @@ fn readme_networks_share_a_trunk() {
         router.plug(&switch, &format!("eth{vlan}"), &Port::Access(vlan)).unwrap();
         router.add_address(&format!("eth{vlan}"), &format!("192.168.{vlan}.1/24")).unwrap();
     }
+    router.add_address("lo", "1.1.1.1/32").unwrap();
+    // Linux would otherwise answer ARP for that address, and the host would reach it without a route.
+    router.run("sysctl", ["-w", "net.ipv4.conf.all.arp_ignore=1"]).unwrap();
+    // The README asks for this route in its text.
+    router.add_route("10.30.0.0/24", "192.168.30.10").unwrap();
 
     let node = DockerHost::start(&host);
     // The README's first example has put macvlan interfaces on the trunk itself.
@@ -193,10 +198,5 @@ fn readme_networks_share_a_trunk() {
     for script in crate::docs::trunk_scripts() {
         host.run("sh", ["-ec", &format!("{sudo}\n{script}")]).unwrap();
     }
-
-    // The router reaches an L3 network through the host.
-    node.start_container("--net routed", "web");
-    host.add_address("eth0.30", "192.168.30.10/24").unwrap();
-    router.add_route("10.30.0.0/24", "192.168.30.10").unwrap();
-    node.ping("web", "192.168.30.1");
+    node.check();
 }
