@@ -30,10 +30,14 @@ impl DhcpServer {
 
     /// Starts dnsmasq like a home router, which also serves DNS.
     pub fn dnsmasq_with_defaults(host: &Host, range: &str) -> Result<Self, Error> {
+        Self::dnsmasq_with_ranges(host, &[range])
+    }
+
+    /// Starts dnsmasq like [`Self::dnsmasq_with_defaults`]. Each interface serves the range that is in its subnet.
+    pub(crate) fn dnsmasq_with_ranges(host: &Host, ranges: &[&str]) -> Result<Self, Error> {
         Self::start_dnsmasq(host, |directory| {
             let leases = format!("--dhcp-leasefile={}", leases(directory).display());
-            let range = format!("--dhcp-range={range}");
-            Ok(vec![leases, range])
+            Ok(ranges.iter().map(|range| format!("--dhcp-range={range}")).chain([leases]).collect())
         })
     }
 

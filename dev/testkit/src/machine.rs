@@ -1,8 +1,9 @@
 //! A Debian system container with systemd as PID 1, for testing the installed package.
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::process::getpid;
@@ -96,7 +97,9 @@ starter=$!
 while first=$(cat "/proc/$starter/task/$starter/children") && [ -z "$first" ]; do sleep 0.01; done
 # Leave only systemd in the cgroup: one that contains processes cannot enable controllers for its children.
 echo "$starter" > "$groups/cgroup.procs"
-echo $first
+# If the reader has already died, the machine must still be stopped.
+trap '' PIPE
+echo $first || true
 # Hide the shell's "Killed" message.
 exec 2>/dev/null
 read -r end || true
@@ -185,6 +188,9 @@ impl<'h> Machine<'h> {
         let mut command = self.host.command("sh", ["-c", BOOT, "sh"]);
         let cgroup = format!("trunkline-lab-{}-{}", getpid(), NEXT.fetch_add(1, Ordering::Relaxed));
         command.arg(self.directory.path()).arg(cgroup).stdin(Stdio::piped()).stdout(Stdio::piped());
+        // Ctrl-C and a closed terminal signal our whole process group. If the script died with us, nothing would stop
+        // the machine.
+        command.process_group(0);
         let child = self.child.insert(command.spawn().map_err(Error::io("start a machine"))?);
         let mut line = String::new();
         if let Some(output) = child.stdout.as_mut() {
@@ -244,14 +250,24 @@ impl<'h> Machine<'h> {
         }
     }
 
-    /// Runs a command on the machine and captures its output. A nonzero exit code is not an error.
-    pub fn output<W: AsRef<str>>(&self, args: impl IntoIterator<Item = W>) -> Result<Output, Error> {
+    /// Returns the host whose network the machine uses.
+    pub fn host(&self) -> &'h Host {
+        self.host
+    }
+
+    /// Builds a command that runs on the machine, from a program and its arguments.
+    pub fn command<W: AsRef<str>>(&self, args: impl IntoIterator<Item = W>) -> Command {
         let enter = ["--target", &self.init_pid, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--root", "--"];
         let args: Vec<String> =
             enter.map(str::to_owned).into_iter().chain(args.into_iter().map(|w| w.as_ref().to_owned())).collect();
         let mut command = self.host.command("nsenter", args);
         command.env("DEBIAN_FRONTEND", "noninteractive");
-        command::run(self.host.name(), command)
+        command
+    }
+
+    /// Runs a command on the machine and captures its output. A nonzero exit code is not an error.
+    pub fn output<W: AsRef<str>>(&self, args: impl IntoIterator<Item = W>) -> Result<Output, Error> {
+        command::run(self.host.name(), self.command(args))
     }
 
     /// Runs a shell command on the machine and returns its trimmed stdout. Fails on a nonzero exit code.
@@ -259,15 +275,6 @@ impl<'h> Machine<'h> {
         let mut output = self.output(["sh", "-c", &format!("cd /; {line}")])?;
         line.clone_into(&mut output.command);
         self.succeeded(output).map(|output| output.stdout.trim_end().to_owned())
-    }
-
-    /// Imports a local BusyBox image as `busybox` into `runtime`, which is `docker` or `podman`.
-    pub fn import_busybox(&self, runtime: &str) -> Result<(), Error> {
-        self.ok(&format!(
-            "cd $(mktemp -d) && chmod 755 . && mkdir bin tmp && cp /bin/busybox bin && bin/busybox --install bin && \
-             tar -c . | {runtime} import --change 'ENV PATH=/bin' - docker.io/library/busybox"
-        ))
-        .map(drop)
     }
 
     /// Copies `file` to `path` on the machine.

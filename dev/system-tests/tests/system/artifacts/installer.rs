@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::Child;
 
 use tempfile::TempDir;
-use testkit::{Host, Machine, Output, Ping, cached, until};
+use testkit::{Host, Lan, Machine, Output, Ping, cached, until};
 
 use super::artifacts;
-use crate::docs::{Lan, repository};
+use crate::docs::repository;
 use crate::fixtures::advice;
 
 const DOWNLOADS: &str = "http://192.168.1.1:8000/releases/latest/download";
@@ -100,7 +100,7 @@ fn assert_upgrades_under_a_container(lan: &Lan, machine: &Machine<'_>, upgrade: 
 }
 
 fn assert_apt_works(suite: &str) {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let site = Site::start(&lan.router);
     let machine = boot(&lan.host1, suite);
     let version = || machine.ok("dpkg-query -W -f '${Version}' trunkline").unwrap();
@@ -146,7 +146,7 @@ fn apt_on_debian_13() {
 
 #[test]
 fn release_is_signed_as_built() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let site = Site::start(&lan.router);
     let machine = boot(&lan.host1, "trixie");
 
@@ -157,7 +157,7 @@ fn release_is_signed_as_built() {
 
 #[test]
 fn tarball_without_apt() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let site = Site::start(&lan.router);
     let machine = boot(&lan.host1, "trixie");
     machine.ok("apt-get install -y nftables && mv /usr/bin/apt-get /root").unwrap();

@@ -6,9 +6,9 @@ mod installer;
 
 use std::path::PathBuf;
 
-use testkit::{Host, Machine, Ping, cached, until};
+use testkit::{Host, Lan, Machine, Ping, cached, until};
 
-use crate::docs::{Lan, read};
+use crate::docs::read;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Init {
@@ -72,7 +72,7 @@ fn artifacts() -> PathBuf {
 }
 
 fn assert_works(artifact: &'static str, init: Init) {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let mut server = Server::boot(&lan.host1, artifact, init);
     server.machine.import_busybox("docker").unwrap();
     server.step("install");

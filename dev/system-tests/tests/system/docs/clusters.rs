@@ -1,8 +1,8 @@
 //! Runs the recipes for several hosts.
 
-use testkit::{Host, Port, Switch, until};
+use testkit::{Host, Lan, Port, Switch, until};
 
-use super::lan::{Lan, Node};
+use super::lan::Node;
 use super::runner::run_page;
 use super::tailnet;
 use crate::fixtures::home;
@@ -89,7 +89,7 @@ fn office_adds_a_vps_over_a_vpn_and_works_without_it() {
 
 #[test]
 fn proxy_serves_and_follows_the_services_of_two_hosts() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host1 = Node::with_package(&lan.host1);
     let host2 = Node::with_package(&lan.host2);
     let laptop = Node::boot(&lan.laptop);

@@ -4,9 +4,8 @@ use std::io::Write;
 use std::process::Stdio;
 
 use serde_json::Value;
-use testkit::{Host, TestDaemon};
+use testkit::{Host, Lan, TestDaemon};
 
-use super::lan::Lan;
 use super::read;
 
 /// Attaches a new container with a `.conflist` file, as a CNI runtime would. Returns it and its first IP address.
@@ -40,7 +39,7 @@ pub(crate) fn assert_reachable(from: &Host, address: &str) {
 
 #[test]
 fn named_example_joins_an_existing_network() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let daemon = TestDaemon::start(&lan.host1).unwrap();
     daemon.ok("network create -o parent=eth0 --subnet 192.168.1.0/24 lan".split(' ')).unwrap();
     let (_container, address) = attach(&daemon, "examples/cni/named.conflist", "web");
@@ -49,7 +48,7 @@ fn named_example_joins_an_existing_network() {
 
 #[test]
 fn overlay_example_connects_containers() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let daemon = TestDaemon::start(&lan.host1).unwrap();
     let (_server, address) = attach(&daemon, "examples/cni/overlay.conflist", "server");
     let (client, _) = attach(&daemon, "examples/cni/overlay.conflist", "client");

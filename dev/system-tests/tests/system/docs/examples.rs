@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use testkit::{EtcdCluster, EtcdOptions, Host, ServerLocation, TestCa, until, wait_for};
+use testkit::{EtcdCluster, EtcdOptions, Host, Lan, ServerLocation, TestCa, until, wait_for};
 
-use super::lan::{Lan, Node};
+use super::lan::Node;
 
 const DOC_DIR: &str = "/usr/share/doc/trunkline";
 
@@ -30,7 +30,7 @@ fn assert_serves_page(client: &Host, address: &str) {
 
 #[test]
 fn compose_lan_examples_are_reachable() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     host.start_docker();
 
@@ -48,7 +48,7 @@ fn compose_lan_examples_are_reachable() {
 
 #[test]
 fn compose_overlay_service_resolves_from_containers_and_the_lan() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     host.start_docker();
     configure(&host, "examples/config/dns.toml");
@@ -62,7 +62,7 @@ fn compose_overlay_service_resolves_from_containers_and_the_lan() {
 
 #[test]
 fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     host.machine.import_busybox("podman").unwrap();
     copy(&host, "examples/config/containers.conf", "/etc/containers/containers.conf.d/plugins.conf");
@@ -81,7 +81,7 @@ fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
 
 #[test]
 fn cluster_config_connects_to_etcd_with_mutual_tls() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let addresses = [5, 6, 7].map(|octet| IpAddr::from([192, 168, 1, octet]));
     for address in addresses {
         lan.router.add_address("eth0", &format!("{address}/24")).unwrap();

@@ -1,34 +1,12 @@
 //! Runs the pages about `trunkline expose`, and tests it with a terminal, Podman and the package's removal.
 
-use testkit::{Host, until, until_eq};
+use testkit::{Host, Lan, until, until_eq};
 
 use super::clusters::CADDY_IMAGE;
-use super::lan::{Lan, Node};
+use super::lan::Node;
 use super::runner::run_page;
 use super::tailnet;
 use crate::fixtures::recipes;
-
-const MEDIA: &str = "
-name: media
-services:
-  jellyfin: { image: jellyfin/jellyfin, ports: ['8096:8096'], restart: unless-stopped }
-";
-
-const PAPERLESS: &str = "
-name: paperless
-services:
-  webserver: { image: paperless, ports: ['8000:8000'], restart: unless-stopped }
-";
-
-/// Starts the projects that the documentation's server already has.
-pub(super) fn start_existing_projects(host: &Node<'_>) {
-    recipes::import_jellyfin(&host.machine);
-    recipes::import_image(&host.machine, "paperless", &[], &recipes::serve(8000, "Paperless"));
-    for project in [MEDIA, PAPERLESS] {
-        host.write("/tmp/existing.yaml", project);
-        host.ok("docker compose -f /tmp/existing.yaml up -d");
-    }
-}
 
 fn opens(client: &Node<'_>, url: &str, page: &str) {
     until_eq(url, &page, || client.shell(&format!("curl -m 5 {url}")).stdout.trim().to_owned());
@@ -36,11 +14,11 @@ fn opens(client: &Node<'_>, url: &str, page: &str) {
 
 #[test]
 fn guide_works_and_nothing_depends_on_the_package() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     let laptop = Node::with_mdns(&lan.laptop);
     host.start_docker();
-    start_existing_projects(&host);
+    host.machine.start_sample_projects().unwrap();
 
     // Only a person at a terminal can agree.
     assert!(host.ok("echo y | trunkline setup").contains("http://paperless.local"));
@@ -77,7 +55,7 @@ fn guide_works_and_nothing_depends_on_the_package() {
 
 #[test]
 fn recipes_give_https_and_names_over_a_vpn() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let remote = Host::new("remote").unwrap();
     lan.router.forward().unwrap();
     lan.router.wire("wan", &remote, "eth0").unwrap();
@@ -88,10 +66,10 @@ fn recipes_give_https_and_names_over_a_vpn() {
     let host = Node::with_mdns(&lan.host1);
     host.install_package();
     host.start_docker();
-    start_existing_projects(&host);
+    host.machine.start_sample_projects().unwrap();
     host.ok("trunkline expose --all");
     host.ok(CADDY_IMAGE);
-    recipes::import_image(&host.machine, "vaultwarden/server", &[], &recipes::serve(80, "Vaultwarden"));
+    host.machine.import_image("vaultwarden/server", &[], &recipes::serve(80, "Vaultwarden")).unwrap();
     run_page("docs/recipes/https.md", &[&host]);
 
     let client = Node::with_mdns(&remote);

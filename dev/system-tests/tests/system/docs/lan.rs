@@ -1,43 +1,15 @@
-//! The LAN that the documentation describes: a router, two hosts and a laptop on 192.168.1.0/24.
+//! A reader of the documentation, at a machine on a [`testkit::Lan`].
 
 use std::env;
 use std::path::{Path, PathBuf};
 
-use testkit::{DhcpServer, Host, Machine, Output, Switch};
+use testkit::{Host, Machine, Output};
 
 use super::repository;
-use crate::fixtures::recipes;
 
 /// Prefixes of the environment variables that are passed to the test host so that Cargo does not rebuild xtask.
 const BUILD_VARIABLES: [&str; 5] =
     ["CARGO_BUILD_", "CARGO_INCREMENTAL", "CARGO_PROFILE_", "CARGO_TARGET_", "RUSTFLAGS"];
-
-pub(crate) struct Lan {
-    _dhcp: DhcpServer,
-    pub(crate) router: Host,
-    pub(crate) host1: Host,
-    pub(super) host2: Host,
-    pub(crate) laptop: Host,
-    _switch: Switch,
-}
-
-impl Lan {
-    pub(crate) fn new() -> Self {
-        Self::with_dhcp(|router| DhcpServer::dnsmasq_with_defaults(router, "192.168.1.100,192.168.1.199").unwrap())
-    }
-
-    /// Builds the LAN with the DHCP server that `start` runs on the router.
-    pub(super) fn with_dhcp(start: fn(&Host) -> DhcpServer) -> Self {
-        let switch = Switch::plain().unwrap();
-        let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
-        let [host1, host2, laptop] = [("host1", 10), ("host2", 11), ("laptop", 20)].map(|(name, octet)| {
-            let host = Host::joined(name, &switch, &format!("192.168.1.{octet}/24")).unwrap();
-            host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
-            host
-        });
-        Self { _dhcp: start(&router), router, host1, host2, laptop, _switch: switch }
-    }
-}
 
 /// A Debian machine on the LAN, with the shell state of a simulated user following the documentation.
 pub(super) struct Node<'h> {
@@ -63,9 +35,7 @@ impl<'h> Node<'h> {
     /// Boots a machine without Trunkline whose programs resolve `.local` names, through systemd-resolved.
     pub(super) fn with_mdns(host: &'h Host) -> Self {
         let node = Self::boot(host);
-        recipes::start_resolved(&node.machine);
-        node.ok("dpkg -x /var/cache/lab/libnss-resolve/libnss-resolve_*.deb /");
-        node.ok("sed -i 's/^hosts:.*/hosts: files resolve/' /etc/nsswitch.conf");
+        node.machine.enable_mdns().unwrap();
         node
     }
 
@@ -98,14 +68,13 @@ impl<'h> Node<'h> {
     }
 
     pub(super) fn install_package(&self) {
-        self.machine.put(&required_path("TRUNKLINE_DEB"), "/root/trunkline.deb").unwrap();
-        self.ok("dpkg -i /root/trunkline.deb && rm /root/trunkline.deb");
+        let installed = self.machine.install_package(&required_path("TRUNKLINE_DEB"));
+        installed.unwrap_or_else(|error| panic!("{error}\n{}", self.journal()));
     }
 
     /// Starts Docker and preloads the `busybox` image, because the LAN has no registry.
     pub(super) fn start_docker(&self) {
-        self.ok("systemctl start docker");
-        self.machine.import_busybox("docker").unwrap();
+        self.machine.start_docker().unwrap_or_else(|error| panic!("{error}\n{}", self.journal()));
     }
 
     /// Runs a script as root, stopping at the first command that fails.

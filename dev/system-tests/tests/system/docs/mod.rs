@@ -19,11 +19,10 @@ mod tailnet;
 use std::fs;
 use std::path::Path;
 
-pub(crate) use lan::Lan;
 use lan::Node;
 pub(crate) use runner::trunk_scripts;
 use runner::{run_page, run_section};
-use testkit::until;
+use testkit::{Lan, until};
 
 pub(crate) fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
@@ -46,14 +45,14 @@ fn list_files(directory: &str) -> Vec<String> {
 
 #[test]
 fn readme_works_without_restarting_docker() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_checkout(&lan.host1);
     let laptop = Node::with_mdns(&lan.laptop);
     let host2 = Node::with_package(&lan.host2);
     for node in [&host, &host2] {
         node.start_docker();
     }
-    expose::start_existing_projects(&host);
+    host.machine.start_sample_projects().unwrap();
     crate::fixtures::recipes::import_images(&host.machine);
     let docker_pid = || host.ok("systemctl show docker -P MainPID");
     let before = docker_pid();
@@ -68,7 +67,7 @@ fn readme_works_without_restarting_docker() {
 
 #[test]
 fn install_page_works() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_checkout(&lan.host1);
     run_page("docs/getting-started/install.md", &[&host]);
     assert_eq!(host.ok("find /etc /opt/cni /usr/bin /usr/lib /usr/libexec /var/lib -name 'trunkline*'"), "");
@@ -76,7 +75,7 @@ fn install_page_works() {
 
 #[test]
 fn first_container_page_works() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     let laptop = Node::with_mdns(&lan.laptop);
     host.start_docker();
@@ -88,7 +87,7 @@ fn first_container_page_works() {
 
 #[test]
 fn two_hosts_page_works() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host1 = Node::with_package(&lan.host1);
     let host2 = Node::with_package(&lan.host2);
     for node in [&host1, &host2] {
@@ -101,7 +100,7 @@ fn two_hosts_page_works() {
 #[test]
 fn overlay_peers_page_works() {
     const PAGE: &str = "docs/guides/overlay-peers.md";
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host1 = Node::with_package(&lan.host1);
     let host2 = Node::with_package(&lan.host2);
     let nodes = [&host1, &host2];

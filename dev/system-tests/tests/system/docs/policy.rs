@@ -4,15 +4,14 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
-use testkit::{TestDaemon, until};
+use testkit::{Lan, TestDaemon, until};
 
-use super::lan::Lan;
 use super::read;
 use crate::fixtures::testbed::{Container, Runtime, start_runtime};
 
 #[test]
 fn policy_example_isolates_the_database() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let daemon = TestDaemon::start(&lan.host1).unwrap();
     let example = read("examples/policy.yaml");
     let file = tempfile::NamedTempFile::new().unwrap();

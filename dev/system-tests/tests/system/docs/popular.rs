@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use model::{PortProtocol, PublishedPorts};
 use serde_json::{Value, json};
-use testkit::until_eq;
+use testkit::{Lan, until_eq};
 
-use super::lan::{Lan, Node};
+use super::lan::Node;
 use super::read;
 
 /// A port on which every container listens, and that none publishes.
@@ -84,7 +84,7 @@ fn unedited_projects_get_their_urls_and_nothing_else_changes() {
     let lines = table.lines().take_while(|line| !line.is_empty()).filter(|line| !line.starts_with('#'));
     let services: Vec<Service> = lines.map(parse).collect();
 
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::boot(&lan.host1);
     let laptop = Node::with_mdns(&lan.laptop);
     host.start_docker();

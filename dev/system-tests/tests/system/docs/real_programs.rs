@@ -3,10 +3,10 @@
 use std::net::{SocketAddrV6, UdpSocket};
 
 use model::mdns::{GROUP_IPV6, PORT};
-use testkit::{DhcpServer, Sandbox, until, until_eq};
+use testkit::{DhcpServer, Lan, Sandbox, until, until_eq};
 
 use super::clusters::CADDY_IMAGE;
-use super::lan::{Lan, Node};
+use super::lan::Node;
 use super::recipes::{compose_up, lan_address};
 use crate::fixtures::exchange::ATTEMPT;
 use crate::fixtures::recipes;
@@ -41,30 +41,30 @@ fn proxy_recipe_works(lan: &Lan) {
 
 #[test]
 fn caddy_serves_both_sites_behind_dnsmasq() {
-    proxy_recipe_works(&Lan::new());
+    proxy_recipe_works(&Lan::new().unwrap());
 }
 
 #[test]
 fn caddy_serves_both_sites_behind_isc_dhcpd() {
-    proxy_recipe_works(&Lan::with_dhcp(|router| DhcpServer::isc(router, LEASE_SECONDS).unwrap()));
+    proxy_recipe_works(&Lan::with_dhcp(|router| DhcpServer::isc(router, LEASE_SECONDS)).unwrap());
 }
 
 #[test]
 fn caddy_serves_both_sites_behind_udhcpd() {
-    proxy_recipe_works(&Lan::with_dhcp(|router| DhcpServer::udhcpd(router, LEASE_SECONDS).unwrap()));
+    proxy_recipe_works(&Lan::with_dhcp(|router| DhcpServer::udhcpd(router, LEASE_SECONDS)).unwrap());
 }
 
 #[test]
 fn caddy_serves_both_sites_behind_kea() {
     const SUBNETS: &str = r#"[{ "id": 1, "subnet": "192.168.1.0/24", "pools": [{ "pool": "192.168.1.128/26" }],
         "option-data": [{ "name": "routers", "data": "192.168.1.1" }] }]"#;
-    proxy_recipe_works(&Lan::with_dhcp(|router| DhcpServer::kea(router, LEASE_SECONDS, SUBNETS).unwrap()));
+    proxy_recipe_works(&Lan::with_dhcp(|router| DhcpServer::kea(router, LEASE_SECONDS, SUBNETS)).unwrap());
 }
 
 /// The project's name sorts before `lan`, so its bridge has the default route.
 #[test]
 fn service_beside_a_bridge_wakes_a_computer_and_answers_a_phone() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = server(&lan);
     let service = "hub: { image: busybox, command: sleep 600, networks: [lan, default] }";
     host.write("compose.yaml", &format!("services: {{ {service} }}\nnetworks: {{ lan: {{ external: true }} }}"));
@@ -96,7 +96,7 @@ fn service_beside_a_bridge_wakes_a_computer_and_answers_a_phone() {
 
 #[test]
 fn podman_container_routes_only_with_net_admin() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = server(&lan);
     host.machine.import_busybox("podman").unwrap();
     let _ = lan.host1.sysctl("net/bridge/bridge-nf-call-iptables", "0");

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use packet::{Frame, Payload, Transport};
-use testkit::{Host, until, wait_for};
+use testkit::{Host, Lan, until, wait_for};
 
-use super::lan::{Lan, Node};
+use super::lan::Node;
 use super::read;
 use crate::fixtures::dual_stack;
 use crate::fixtures::recipes::{self, PIHOLE_ANSWER};
@@ -30,7 +30,7 @@ fn fetch(client: &Host, source: &str, address: &str) -> String {
 
 #[test]
 fn home_server_recipes_work_together() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     host.start_docker();
     recipes::import_images(&host.machine);
@@ -89,7 +89,7 @@ systemd-run dnsmasq -k -R -z -a 9.9.9.9 --address=/www.example.com/9.9.9.9 --loc
 
 #[test]
 fn vpn_gateway_fails_closed_and_leaks_nothing() {
-    let lan = Lan::new();
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     let provider = Node::boot(&lan.laptop);
     provider.ok(VPN_PROVIDER);

@@ -14,14 +14,13 @@ use server::Server;
 use testkit::Machine;
 
 use crate::fixtures::dual_stack::DualStackLan;
-use crate::fixtures::recipes;
 
 /// Runs a seed. Panics with the steps so far and the state of the server if a check fails.
 fn run(seed: u64) {
     let started = Instant::now();
     let lan = DualStackLan::new();
     let laptop = Machine::boot(&lan.laptop).unwrap();
-    recipes::start_resolved(&laptop);
+    laptop.start_resolved().unwrap();
     let plan = plan::Plan::random(seed);
     let mut server = Server::new(&lan, &plan);
 
