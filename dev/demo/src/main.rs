@@ -15,6 +15,8 @@ mod player;
 mod prerequisites;
 mod restart;
 mod routed;
+mod shell;
+mod signals;
 mod svg;
 mod tools;
 mod tour;
@@ -33,7 +35,7 @@ use testkit::TestDaemon;
 #[derive(Debug, Parser)]
 #[command(name = "trunkline-demo", version, about = "Run a Trunkline demo in private network namespaces")]
 enum Command {
-    /// A short tour of a container's URL, a daemon crash, an overlay between two hosts and `explain`
+    /// A short tour of macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
     Tour {
         /// Also save the output as an SVG image
         #[arg(long, value_name = "FILE")]
@@ -43,6 +45,12 @@ enum Command {
     Lan,
     /// An overlay between two hosts on etcd, observed by a Serf agent
     Overlay,
+    /// A root shell on two hosts with Docker and Trunkline, a router and a laptop
+    Shell {
+        /// The Debian package to install on the hosts
+        #[arg(long, env = "TRUNKLINE_DEB", value_name = "FILE")]
+        package: PathBuf,
+    },
     /// A cluster that keeps running, with its live map in your browser
     Web {
         /// Address of the web server. Port 0 selects a free port
@@ -57,6 +65,7 @@ fn main() -> ExitCode {
         Command::Tour { svg } => tour::run(svg.as_deref()),
         Command::Lan => lan().map_err(Into::into),
         Command::Overlay => overlay::overlay().map_err(Into::into),
+        Command::Shell { package } => shell::run(&package),
         Command::Web { listen } => web::run(&listen),
     };
     result.map_or_else(

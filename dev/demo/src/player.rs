@@ -89,6 +89,18 @@ impl<'l> Player<'l> {
         Ok(self.print_output(output))
     }
 
+    /// Runs and prints a command that later checks build on. Its output, such as an ID, is shown only if it fails.
+    pub(super) fn set_up(&mut self, line: &str) -> Result<(), Error> {
+        let host = self.daemon()?.host().name();
+        self.print(format!("{host}$ {line}"));
+        let output = self.daemon()?.shell(line)?;
+        if !output.success() {
+            self.print_output(output);
+            self.expect("the command succeeds", false);
+        }
+        Ok(())
+    }
+
     /// Runs a shell command on `host` and prints it with its output.
     pub(super) fn run_on(&mut self, host: &Host, line: &str) -> Result<Output, Error> {
         self.print(format!("{}$ {line}", host.name()));

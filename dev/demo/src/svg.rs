@@ -1,6 +1,6 @@
 //! Renders a demo transcript as the terminal screenshot in the README.
 
-const COLUMNS: usize = 100;
+const COLUMNS: usize = 104;
 /// The upper bound for the width of a 13 px monospace character, in pixels.
 const CHARACTER_WIDTH: usize = 8;
 const LINE_HEIGHT: usize = 18;
@@ -14,7 +14,8 @@ pub(super) fn render(transcript: &[String]) -> String {
         if line.is_empty() {
             y += LINE_HEIGHT / 2;
         }
-        for row in line.chars().collect::<Vec<_>>().chunks(COLUMNS) {
+        let characters: Vec<char> = line.chars().collect();
+        for row in characters.split(|character| *character == '\n').flat_map(|part| part.chunks(COLUMNS)) {
             y += LINE_HEIGHT;
             let text = String::from_iter(row).replace('&', "&amp;").replace('<', "&lt;");
             rows += &format!("<text x='{PADDING}' y='{y}' fill='{}' xml:space='preserve'>{text}</text>\n", color(line));

@@ -104,7 +104,8 @@ fn expect_tagged(player: &mut Player<'_>, capture: &Capture, vlan: u16, source: 
     player.expect(&format!("both requests have VLAN tag {vlan} on the trunk"), tagged && frames.len() == 2);
 }
 
-fn requests(capture: &Capture, source: &str) -> Vec<Frame> {
+/// Returns the captured echo requests that have the source address `source`.
+pub(super) fn requests(capture: &Capture, source: &str) -> Vec<Frame> {
     let from_source = |frame: &Frame| echo_request_from(frame).is_some_and(|address| address.to_string() == source);
     capture.frames().into_iter().filter(from_source).collect()
 }

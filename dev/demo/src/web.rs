@@ -1,14 +1,10 @@
 //! A live cluster for `trunkline web`, which runs until it is interrupted.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use testkit::{DhcpServer, DnsServer, Error, Host, Switch, TestDaemon, WebServer, until};
 
 use crate::player::print_line;
 use crate::prerequisites;
+use crate::signals::StopSignal;
 
 const PROGRAMS: &[(&str, &str)] = &[
     ("busybox", "busybox-static"),
@@ -90,18 +86,15 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
     daemons[0].ok(["policy", "apply", "-f", &policy.to_string_lossy()])?;
     block_worker(&daemons)?;
 
-    let stop = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM, SIGHUP] {
-        signal_hook::flag::register(signal, Arc::clone(&stop))?;
-    }
+    let stop = StopSignal::register()?;
     let cli = format!("sudo {} --socket {}", daemons[0].program().display(), daemons[0].socket().display());
     print_line(format!(
         "\nOpen {}\n\nOne thing is broken: worker cannot reach redis:6379. Use Explain on the page to find out why.\n\
          To use the command line: {cli} status\n\nPress Ctrl-C to stop and clean up.",
         server.url()
     ));
-    while !stop.load(Ordering::Relaxed) {
-        std::thread::sleep(Duration::from_millis(200));
+    while !stop.is_received() {
+        std::thread::sleep(StopSignal::POLL_INTERVAL);
     }
     Ok(0)
 }

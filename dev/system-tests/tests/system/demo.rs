@@ -6,11 +6,16 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{Host, until};
 
+/// Runs a demo that must pass its own checks, and returns its output.
+pub(crate) fn run(name: &str) -> String {
+    let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg(name).output().unwrap();
+    assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));
+    text(&output.stdout)
+}
+
 #[test]
 fn overlay_demo_succeeds() {
-    let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg("overlay").output();
-    let output = output.unwrap_or_else(|error| panic!("{error}"));
-    assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));
+    run("overlay");
 }
 
 #[test]

@@ -1,15 +1,13 @@
 //! Tests of `trunkline run` and the related sandbox commands.
 
-use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::Value;
 use testkit::{Host, Output, Port, Switch, until};
 
-use crate::fixtures::advice;
 use crate::fixtures::host::TestHost;
+use crate::fixtures::{advice, terminal};
 
 /// Returns a switch and a host connected to it through `eth0`.
 fn host() -> (Switch, Host) {
@@ -283,20 +281,14 @@ fn run_forwards_signals() {
 fn ctrl_c_interrupts_command() {
     let (_switch, host) = host();
     let fixture = with_network(&host);
-    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let keyboard = openpt(flags).unwrap();
-    grantpt(&keyboard).unwrap();
-    unlockpt(&keyboard).unwrap();
-    let screen = ioctl_tiocgptpeer(&keyboard, flags).unwrap();
     let program = testkit::program().unwrap();
     let args = ["run", "-it", "--net", "mcv", "--name", "web", "cat"];
     // Reset SIGINT, which is inherited as ignored when the test runs as a background job.
     let before = ["--ctty", "--wait", "env", "--default-signal=INT", program.to_str().unwrap()];
     let mut command = host.command("setsid", before.iter().chain(&args));
     command.env("TRUNKLINE_SOCKET", fixture.daemon.socket());
-    command.stdin(screen.try_clone().unwrap()).stdout(screen.try_clone().unwrap()).stderr(screen);
+    let mut keyboard = terminal::attach(&mut command);
     let mut child = host.spawn(command).unwrap();
-    let mut keyboard = File::from(keyboard);
     // Wait for the terminal's echo and then for the output of `cat`, which shows that it is running.
     keyboard.write_all(b"up\n").unwrap();
     let mut lines = BufReader::new(keyboard.try_clone().unwrap()).lines();

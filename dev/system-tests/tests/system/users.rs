@@ -8,11 +8,11 @@ use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::{Value, json};
 use testkit::{Host, Output, TestDaemon};
 
 use crate::fixtures::host::{TestHost, lan};
+use crate::fixtures::terminal;
 
 /// UID of a user with no access to the API socket.
 const UNPRIVILEGED_UID: u32 = 54321;
@@ -230,17 +230,12 @@ fn unprivileged_command_cannot_read_root_keyring() {
 ///
 /// `$trunkline` is the binary under test.
 fn spawn_on_terminal(fixture: &TestHost, script: &str) -> (Child, File) {
-    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let user = openpt(flags).unwrap();
-    grantpt(&user).unwrap();
-    unlockpt(&user).unwrap();
-    let shell = ioctl_tiocgptpeer(&user, flags).unwrap();
     // Reset SIGINT and SIGQUIT, which are inherited as ignored when the test runs as a background job.
     let args = ["--default-signal=INT,QUIT", "setsid", "--ctty", "--wait", "sh", "-c", script];
     let mut command = fixture.host.command("env", args);
     command.env("TRUNKLINE_SOCKET", fixture.daemon.socket()).env("trunkline", testkit::program().unwrap());
-    command.stdin(shell.try_clone().unwrap()).stdout(shell.try_clone().unwrap()).stderr(shell);
-    (fixture.host.spawn(command).unwrap(), File::from(user))
+    let user = terminal::attach(&mut command);
+    (fixture.host.spawn(command).unwrap(), user)
 }
 
 /// Reads up to `chunk_size` bytes at a time until `expected` appears, and returns everything read.

@@ -14,6 +14,7 @@ mod popular;
 mod real_programs;
 mod recipes;
 mod runner;
+mod shell;
 mod tailnet;
 
 use std::fs;

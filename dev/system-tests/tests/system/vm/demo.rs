@@ -1,14 +1,14 @@
-//! Runs the self-checking single-host demo behind `cargo xtask demo`.
+//! Runs the self-checking demos that need ipvlan and 802.1Q.
 
-use std::process::Command;
+use crate::demo;
 
 #[test]
 fn lan_demo_succeeds() {
-    let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg("lan").output();
-    let output = output.unwrap_or_else(|error| panic!("{error}"));
-    assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));
+    demo::run("lan");
 }
 
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+#[test]
+fn tour_shows_the_trunk() {
+    let output = demo::run("tour");
+    assert!(output.contains("ok: a host beyond the router answers"), "{output}");
 }

@@ -1,10 +1,12 @@
-//! The default demo: a URL for a container, a daemon crash, an overlay and `explain`, on a simulated home LAN.
+//! The default demo: macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`, on a simulated LAN.
+
+mod trunk;
 
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use testkit::{DhcpServer, DnsServer, Error, Host, Ping, Switch, TestDaemon};
+use testkit::{DnsServer, Error, Host, Lan, Ping, TestDaemon};
 
 use crate::player::{Player, no_packet_loss, print_line};
 use crate::{mdns, prerequisites, svg};
@@ -23,9 +25,16 @@ const TOPOLOGY: &str = "
 This demo runs in private network namespaces. Your own network is not changed.
 
     router (DHCP)        laptop           host1            host2
-    192.168.1.1          192.168.1.50     192.168.1.10     192.168.1.11
+    192.168.1.1          192.168.1.20     192.168.1.10     192.168.1.11
          |                    |                |                |
     -----+--------------------+----------------+----------------+-----  LAN";
+
+const NEXT_STEPS: &str = "
+Try next:
+    cargo xtask demo --shell   Type your own Docker commands on these hosts
+    cargo xtask demo lan       See macvlan, ipvlan L2 and L3, and 802.1Q trunks in depth
+    cargo xtask demo overlay   See VXLAN's ARP proxy, the records in etcd, and Serf's events
+    cargo xtask demo --web     Open a live map of three hosts";
 
 const PAGE: &str = "Hello from host1";
 /// The deliberate fault, which drops the packets of the encrypted overlay.
@@ -39,49 +48,50 @@ pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Err
     }
     let started = Instant::now();
     print_line(TOPOLOGY);
-    let switch = Switch::plain()?;
-    let router = Host::joined("router", &switch, "192.168.1.1/24")?;
-    let laptop = add_host("laptop", &switch, "192.168.1.50/24")?;
-    let host1 = add_host("host1", &switch, "192.168.1.10/24")?;
-    let host2 = add_host("host2", &switch, "192.168.1.11/24")?;
-    let _dhcp = DhcpServer::dnsmasq_with_defaults(&router, "192.168.1.100,192.168.1.199,12h")?;
-
-    let first = TestDaemon::start_with(&host1, &["--host-name", host1.name()])?;
-    let second = TestDaemon::start_with(&host2, &["--host-name", host2.name()])?;
+    let lan = Lan::new()?;
+    let first = start_daemon(&lan.host1)?;
+    let second = start_daemon(&lan.host2)?;
     let _dns = [DnsServer::start(&first, &[])?, DnsServer::start(&second, &[])?];
 
     let mut player = Player::new(vec![first, second]);
-    if let Err(error) = play(&mut player, &laptop) {
+    if let Err(error) = play(&mut player, &lan) {
         player.record_abort(&error);
     }
     let code = player.summary(started.elapsed());
-    if let Some(path) = svg_path.filter(|_| code == 0) {
+    if code != 0 {
+        return Ok(code);
+    }
+
+    for line in NEXT_STEPS.lines() {
+        player.print(line);
+    }
+    if let Some(path) = svg_path {
         let image = svg::render(player.transcript());
         fs::write(path, image).map_err(|error| format!("failed to write {}: {error}", path.display()))?;
     }
     Ok(code)
 }
 
-fn add_host(name: &str, switch: &Switch, address: &str) -> Result<Host, Error> {
-    let host = Host::joined(name, switch, address)?;
-    host.add_route("0.0.0.0/0", "192.168.1.1")?;
+/// Starts a host's daemon, and writes the page that its containers serve.
+fn start_daemon(host: &Host) -> Result<TestDaemon<'_>, Error> {
+    let name = host.name();
     // Each test host has a private /run.
     host.run("sh", ["-c", &format!("mkdir /run/www && echo 'Hello from {name}' > /run/www/index.html")])?;
-    Ok(host)
+    TestDaemon::start_with(host, &["--host-name", name])
 }
 
-fn play(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
-    serve_lan(player, laptop)?;
+fn play(player: &mut Player<'_>, lan: &Lan) -> Result<(), Error> {
+    serve_lan(player, &lan.laptop)?;
+    trunk::play(player, lan)?;
     connect_hosts(player)?;
+    show_tables(player)?;
     explain_fault(player)
 }
 
 fn serve_lan(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
-    player.section("Give a web server its own address, name and port 80");
-    let create = "trunkline network create -o parent=eth0 -o dhcp=true -o mdns=true lan";
-    player.expect_id(create, "the network is created")?;
-    let server = "trunkline run -d --name web --net lan -p 80:8096 busybox httpd -f -p 8096 -h /run/www";
-    player.expect_id(server, "the server starts")?;
+    player.section("macvlan, DHCP and mDNS: a web server gets its own address, name and port 80");
+    player.set_up("trunkline network create -d macvlan -o parent=eth0 -o dhcp=true -o mdns=true lan")?;
+    player.set_up("trunkline run -d --name web --net lan -p 80:8096 busybox httpd -f -p 8096 -h /run/www")?;
     let address = leased_address(player)?;
 
     let is_resolved = mdns::resolve(laptop, "web", &address)?;
@@ -92,7 +102,7 @@ fn serve_lan(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
     let response = player.run_on(laptop, fetch)?;
     player.expect("another machine opens http://web.local", response.stdout.contains(PAGE));
 
-    player.section("Kill the daemon while the laptop pings the container");
+    player.section("Kernel forwarding: kill the daemon while the laptop pings the container");
     let mut ping = Ping::start(laptop, &address, PING_TIMEOUT_SECONDS)?;
     let before = ping.wait_for(10);
     player.daemon()?.kill9()?;
@@ -107,26 +117,40 @@ fn serve_lan(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
 }
 
 fn connect_hosts(player: &mut Player<'_>) -> Result<(), Error> {
-    player.section("Connect two hosts with an encrypted overlay");
+    player.section("VXLAN, WireGuard and etcd: an encrypted overlay connects two hosts");
     // The token and the advice about backups would fill the screen.
     player.print("host1$ trunkline cluster init");
     let token = player.on("host1").daemon()?.ok(["cluster", "init", "--quiet"])?;
     player.print("host2$ trunkline cluster join tl1-...");
     player.on("host2").daemon()?.ok(["cluster", "join", &token])?;
 
-    player.expect_id("trunkline network create -d overlay app", "the overlay is created")?;
-    let server = "trunkline run -d --name api --net app busybox httpd -f -h /run/www";
-    player.expect_id(server, "a server starts on host2")?;
-    let client = "trunkline run -d --name client --net app sleep 3600";
-    player.on("host1").expect_id(client, "a client starts on host1")?;
+    player.set_up("trunkline network create -d overlay --subnet 10.0.0.0/24 app")?;
+    player.set_up("trunkline run -d --name api --net app --ip 10.0.0.2 busybox httpd -f -h /run/www")?;
+    player.on("host1").set_up("trunkline run -d --name client --net app sleep 3600")?;
 
     let fetch = "trunkline exec client curl -sS -m 10 http://api";
-    player.expect_eventually(fetch, "it reaches the server by name, over WireGuard", &["Hello from host2"])?;
+    player.expect_eventually(fetch, "the client reaches the server by name, over WireGuard", &["Hello from host2"])?;
+    Ok(())
+}
+
+fn show_tables(player: &mut Player<'_>) -> Result<(), Error> {
+    player.section("ARP proxy and forwarding database: how host1 finds the server");
+    let enter = "nsenter --net=$(trunkline network inspect -f '{{.netns}}' app)";
+    player.expect_output(
+        &format!("{enter} ip neigh show dev vxlan0"),
+        "vxlan0 answers ARP requests itself, from a permanent neighbor entry",
+        &["10.0.0.2 lladdr 02:42:0a:00:00:02 PERMANENT"],
+    )?;
+    player.expect_output(
+        &format!("{enter} bridge fdb show | grep dst"),
+        "a permanent forwarding entry leads that MAC address to host2's end of the tunnel",
+        &["02:42:0a:00:00:02 dev vxlan0 dst", "self permanent"],
+    )?;
     Ok(())
 }
 
 fn explain_fault(player: &mut Player<'_>) -> Result<(), Error> {
-    player.section("Break the path with a firewall rule, and ask why");
+    player.section("explain: break the tunnel with an nftables rule, and ask why");
     player.on("host2").run(&format!("nft '{FIREWALL}'"))?;
 
     let report = player.on("host1").run("trunkline explain client api:80")?;
