@@ -40,11 +40,12 @@ jobs:
         echo "deb [signed-by=/etc/apt/keyrings/docker.asc] $source $VERSION_CODENAME stable" \
           >/etc/apt/sources.list.d/docker.list
         apt-get update --error-on=any
-        apt-get download docker-ce
+        apt-get download docker-ce docker-ce-cli
         dpkg-deb --extract docker-ce_*.deb /opt/docker
+        dpkg-deb --extract docker-ce-cli_*.deb /opt/docker
         # The tests use Debian's packages for everything else.
-        rm docker-ce_*.deb /etc/apt/sources.list.d/docker.list
+        rm docker-ce_*.deb docker-ce-cli_*.deb /etc/apt/sources.list.d/docker.list
 
         export TRUNKLINE_LAB_DOCKERD=/opt/docker/usr/bin/dockerd TRUNKLINE_HOME_SEEDS=1-4
-        cargo xtask test lifecycle::home:: docker:: docker_calls:: expose:: setup:: mdns::
+        cargo xtask test lifecycle::home:: docker:: docker_calls:: docs::guides:: expose:: setup:: mdns::
       cache: test

@@ -16,6 +16,8 @@ use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command, podman};
 
 /// The environment variable with another `dockerd` to run: its path, optionally followed by flags.
 const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
+/// The path of Debian's client, which that of a given `dockerd` replaces.
+pub(crate) const CLIENT: &str = "/usr/bin/docker";
 /// The only binary in the test image. `cargo xtask` makes sure that it is statically linked.
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -47,6 +49,13 @@ impl GivenDockerd {
         }
         Some(Self { command, directory: program.parent()?.to_owned() })
     }
+
+    /// Returns the path of its client. Fails without one, because Debian's would hide what the newer one does.
+    pub(crate) fn client(&self) -> Result<PathBuf, Error> {
+        let client = self.directory.join("docker");
+        fs::metadata(&client).map_err(Error::io("find the client `docker` next to TRUNKLINE_LAB_DOCKERD"))?;
+        Ok(client)
+    }
 }
 
 /// A `dockerd` process on a test host, with a private containerd, data directory and socket.
@@ -72,11 +81,15 @@ impl<'h> Dockerd<'h> {
     /// Starts dockerd with extra arguments and waits until it is ready.
     pub fn start_with<A: AsRef<str>>(host: &'h Host, arguments: &[A]) -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
-        // The containerd and the client of an older Debian may be too old for a given dockerd.
+        // The containerd of an older Debian may be too old for a given dockerd.
         if env::var_os(RUNTIMES_ROOTFS_ENV).is_some() || env::var_os(DOCKERD_ENV).is_some() {
             let rootfs = env::var_os(RUNTIMES_ROOTFS_ENV).map_or_else(podman::rootfs, PathBuf::from);
             // Replace /usr in the test host's mount namespace. Libraries resolve without a matching /etc/ld.so.cache.
             host.run("mount", [OsStr::new("--bind"), rootfs.join("usr").as_os_str(), OsStr::new("/usr")])?;
+        }
+        // Scripts on the test host must get the same client as `Self::client`.
+        if let Some(given) = GivenDockerd::from_env() {
+            host.run("mount", [OsStr::new("--bind"), given.client()?.as_os_str(), OsStr::new(CLIENT)])?;
         }
         let reaper = Reaper::watch([(); 2].map(|()| mark(directory.path())), directory.path())?;
         let data = directory.path().join("data");

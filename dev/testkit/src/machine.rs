@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustix::process::getpid;
 use tempfile::TempDir;
 
-use crate::dockerd::GivenDockerd;
+use crate::dockerd::{CLIENT, GivenDockerd};
 use crate::{Error, Host, Output, command, podman};
 
 /// A script that creates a machine's disk, which is an overlay of a Debian root file system.
@@ -154,6 +154,7 @@ impl<'h> Machine<'h> {
 
         if let Some(given) = &dockerd {
             machine.replace_dockerd(&given.command, &given.directory)?;
+            host.run("ln", ["-sf", &given.client()?.to_string_lossy(), &machine.disk_path(CLIENT)])?;
         }
         Ok(machine)
     }
