@@ -158,6 +158,12 @@ pub(crate) fn request_address(
     address: Option<IpAddr>,
     gateway: bool,
 ) -> Result<IpNet, Error> {
+    // The subnet's own address stands for no gateway, except on a point-to-point link (RFC 3021). A migration asks for
+    // it, because Docker's own drivers may have given every other address to a container.
+    if gateway && address == Some(id.subnet.addr()) && id.subnet.prefix_len() + 1 < id.subnet.max_prefix_len() {
+        return Ok(id.subnet);
+    }
+
     let Some(network) = pending_pools::network_of_pool(cx, id) else {
         return reserve_in_pending_pool(cx, id, address, gateway);
     };

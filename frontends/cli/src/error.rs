@@ -121,13 +121,13 @@ pub(crate) enum Error {
          so check the router and the cable, and otherwise the daemon's log"
     )]
     NoResponse { seconds: u64 },
-    /// `setup` cannot continue.
+    /// `setup`, `expose` or `network migrate` cannot continue.
     #[error("{message}")]
     Setup { code: ErrorCode, message: String },
     /// `setup` found a problem with the LAN. The message has the finding's code.
     #[error("{}", .0.message())]
     Fault(Box<model::view::Finding>),
-    /// `setup` received the signal with this number.
+    /// `setup` or `network migrate` received the signal with this number.
     #[error("interrupted")]
     Interrupted { signal: i32 },
     /// `check` found this number of problems.

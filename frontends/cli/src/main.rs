@@ -6,6 +6,7 @@
 
 mod args;
 mod commands;
+mod docker;
 mod error;
 mod output;
 mod process;

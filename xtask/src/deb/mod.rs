@@ -167,7 +167,6 @@ fn fill(tree: &Tree, programs: &Path) -> Result<(), Error> {
     for file in ["alerts.yml", "dashboard.json"] {
         tree.copy(&packaging.join("monitoring").join(file), &format!("usr/share/trunkline/monitoring/{file}"), 0o644)?;
     }
-    tree.copy(&packaging.join("docker/move-network"), "usr/lib/trunkline/move-network", 0o755)?;
     // Docker reads these only if a plugin's socket is missing, for which it would wait 15 seconds at every call. Their
     // text is too long for a socket's path, so Docker fails at once, and quotes it (`pkg/plugins` in moby).
     for plugin in ["trunkline", "trunkline-macvlan", "trunkline-ipvlan", "trunkline-overlay"] {

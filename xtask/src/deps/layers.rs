@@ -59,7 +59,8 @@ pub(super) const DAEMON: &[&str] = &[
 ];
 
 /// The command line's modules, from the bottom up.
-pub(super) const CLI: &[&str] = &["text", "error", "output", "process", "session", "args", "commands", "main"];
+pub(super) const CLI: &[&str] =
+    &["text", "error", "output", "process", "session", "docker", "args", "commands", "main"];
 
 type Tokens<'a> = Peekable<vec::IntoIter<&'a str>>;
 

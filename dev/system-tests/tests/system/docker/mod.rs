@@ -6,6 +6,7 @@ mod health;
 mod host_access;
 mod identity;
 mod leases;
+mod migrate;
 mod mistakes;
 mod outage;
 mod ports;
@@ -222,67 +223,6 @@ fn prune_keeps_networks_of_stopped_containers() {
     let rejected = node.daemon.cli(["network", "rm", &own]).unwrap();
     advice::run(&node.daemon, &rejected.stderr, "--force");
     assert_eq!(node.ok("network ls -q"), "");
-}
-
-/// Runs `packaging/docker/move-network` with running and stopped containers that have dynamic and static addresses.
-#[test]
-fn move_network_preserves_container_addresses() {
-    let (host, router) = lan();
-    let node = DockerHost::start(&host);
-    node.docker(
-        "network create -d macvlan --subnet 192.168.1.0/24 --gateway 192.168.1.254 --aux-address nas=192.168.1.9 \
-         -o parent=eth0 lan",
-    );
-    node.start_container("--net lan", "dynamic");
-    node.start_container("--net lan --ip 192.168.1.40 --network-alias db", "fixed");
-    let create =
-        "create --name stopped --net lan --ip 192.168.1.41 --mac-address 02:00:00:00:77:41 busybox sleep 100000";
-    node.docker(create);
-    node.start_container("--net lan --mac-address 02:00:00:00:77:42", "known");
-    let address = |name: &str| {
-        let shown = node.inside(name, "ip -o -4 address show scope global");
-        shown.split_whitespace().nth(3).unwrap_or_default().to_owned()
-    };
-    let before = ["dynamic", "fixed", "known"].map(address);
-    let has_mac = |name: &str, mac: &str| node.inside(name, "ip link").contains(mac);
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/docker/move-network");
-    let programs = crate::fixtures::bin_dir().display().to_string();
-    let mut command = host.command("sh", [script, "lan"]);
-    command.env("PATH", format!("{programs}:/usr/bin:/bin:/usr/sbin:/sbin"));
-    command.env("DOCKER_HOST", format!("unix://{}", node.dockerd.socket().display()));
-    command.env("TRUNKLINE_SOCKET", node.daemon.socket());
-    // If Trunkline cannot create the network, the script changes nothing.
-    node.ok("network create --subnet 192.168.1.0/24 -o parent=eth0 in-the-way");
-    let rejected = command.output().unwrap();
-    assert!(!rejected.status.success(), "{rejected:?}");
-    assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "macvlan");
-    node.ping("dynamic", "192.168.1.254");
-    node.ok("network rm in-the-way");
-    // An alias must not be split into further arguments.
-    for alias in ["two words", "x\nfixed --alias y"] {
-        node.dockerd
-            .docker_ok(["create", "--name", "odd", "--net", "lan", "--network-alias", alias, "busybox", "true"])
-            .unwrap();
-        let rejected = command.output().unwrap();
-        assert!(String::from_utf8_lossy(&rejected.stderr).contains("an alias of container"), "{rejected:?}");
-        assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "macvlan");
-        node.docker("rm odd");
-    }
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "trunkline-macvlan");
-    assert_eq!(["dynamic", "fixed", "known"].map(address), before);
-    assert!(has_mac("known", "02:00:00:00:77:42"));
-    router.run("ping", ["-c", "1", "-W", "5", "192.168.1.40"]).unwrap();
-    node.docker("start stopped");
-    assert_eq!(address("stopped"), "192.168.1.41/24");
-    assert!(has_mac("stopped", "02:00:00:00:77:41"));
-    // The addresses also survive a container restart.
-    node.docker("restart -t 0 dynamic fixed known");
-    assert_eq!(["dynamic", "fixed", "known"].map(address), before);
-    assert!(has_mac("known", "02:00:00:00:77:42"));
-    assert_eq!(node.endpoints().len(), 4);
-    node.check();
 }
 
 /// Compose files often contain leftover bridge driver options, which must only cause a warning.

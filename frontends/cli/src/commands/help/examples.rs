@@ -250,6 +250,15 @@ trunkline network update -o dns=true -o host_access=true lan
 trunkline network update --aux-address nas=192.168.1.200 \
     --aux-address-rm printer lan",
     ),
+    (
+        "network migrate",
+        r"
+# List the containers of Docker's network lan, and check its settings
+trunkline network migrate --dry-run lan
+
+# Move it to Trunkline's driver
+trunkline network migrate lan",
+    ),
     ("network rm", "trunkline network rm lan iot"),
     ("network prune", "trunkline network prune --force"),
     (

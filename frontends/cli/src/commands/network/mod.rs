@@ -4,6 +4,7 @@ pub(crate) mod connect;
 pub(crate) mod create;
 mod inspect;
 mod ls;
+mod migrate;
 mod prune;
 mod rm;
 mod update;
@@ -28,6 +29,12 @@ pub(crate) enum Command {
     /// The change applies to every host in the cluster, and running containers follow the new gateway and MTU. A change
     /// that would strand a container is rejected. The driver, parent interface and subnets cannot be changed.
     Update(update::Args),
+    /// Move a Docker macvlan or ipvlan network to Trunkline while its containers run
+    ///
+    /// The network keeps its name and settings. Its containers are disconnected for a few seconds, and keep their
+    /// IP addresses, MAC addresses and aliases. If a step fails, they return to Docker's driver. If the command is
+    /// killed, run it again to finish.
+    Migrate(migrate::Args),
     /// Remove one or more networks
     #[command(visible_alias = "remove", alias = "delete")]
     Rm(rm::Args),
@@ -55,6 +62,7 @@ pub(crate) fn dispatch(command: Command, session: &Session) -> Result<u8, Error>
         }
         Command::Inspect(args) => inspect::run(&args, session),
         Command::Update(args) => update::run(&args, session),
+        Command::Migrate(args) => migrate::run(&args, session),
         Command::Rm(args) => rm::run(&args, session),
         Command::Prune(args) => prune::run(&args, session),
         Command::Connect(args) => connect::connect(&args, session),

@@ -6,6 +6,8 @@ use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use rustix::process::Signal;
 
+use crate::error::Error;
+
 /// The signals forwarded to the command, plus SIGWINCH for terminal resizes.
 const HANDLED_SIGNALS: [Signal; 5] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::WINCH];
 
@@ -55,6 +57,16 @@ impl Signals {
         // Codes for user-sent signals (SI_USER, SI_QUEUE, SI_TKILL) are at most zero; SI_KERNEL is positive
         // (sigaction(2)).
         Some((signal, number(CODE)? <= 0))
+    }
+
+    /// Fails if the process has been asked to stop since the last call.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        while let Some((signal, _)) = self.next() {
+            if signal != Signal::WINCH {
+                return Err(Error::Interrupted { signal: signal.as_raw() });
+            }
+        }
+        Ok(())
     }
 
     /// Returns a descriptor that is readable while a signal is pending.

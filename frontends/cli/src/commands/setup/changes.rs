@@ -2,7 +2,6 @@
 
 use api::{Client, call};
 use model::{NetworkId, NetworkSpec};
-use rustix::process::Signal;
 
 use super::runtime::Runtime;
 use crate::commands::run::signals;
@@ -29,12 +28,7 @@ impl Changes {
 
     /// Fails if the process has been asked to stop since the last call.
     pub(super) fn check_signals(&self) -> Result<(), Error> {
-        while let Some((signal, _)) = self.signals.next() {
-            if signal != Signal::WINCH {
-                return Err(Error::Interrupted { signal: signal.as_raw() });
-            }
-        }
-        Ok(())
+        self.signals.check()
     }
 
     pub(super) fn create_network(&mut self, daemon: &mut Client, spec: &NetworkSpec) -> Result<(), Error> {

@@ -1,38 +1,22 @@
-//! Manages Docker's network through the socket that the daemon uses. The `docker` command may point at another host.
+//! Adds the network to Docker, runs the test service there, and finds the containers that a prune has stranded.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::process::Command;
-use std::sync::Arc;
-use std::time::Duration;
 
-use ::daemon::{DockerClient, NetworkSummary};
+use ::daemon::NetworkSummary;
 use api::Method;
 use ipnet::IpNet;
 use model::view::NetworkView;
-use model::{ErrorCode, Installation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::runtime::{self, Presence, Runtime, RuntimeNetwork};
 use super::{image, service};
+use crate::docker::{self, Docker, Unavailable, failed};
 use crate::error::Error;
 
-/// The time that Docker gets for a request. It looks for a missing plugin for 15 seconds.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The first version that accepts a static address on a network without a subnet.
 const ANY_ADDRESS_VERSION: u32 = 29;
-/// The length of the IDs that Docker prints.
-const SHORT_ID_LEN: usize = 12;
-/// The fields of an endpoint that the user configures. The others describe its last run.
-const CONFIGURED_FIELDS: [&str; 6] = ["IPAMConfig", "Links", "Aliases", "MacAddress", "DriverOpts", "GwPriority"];
-
-/// A running Docker Engine.
-#[derive(Debug, Clone)]
-pub(super) struct Docker {
-    client: Arc<DockerClient>,
-    needs_subnet: bool,
-}
 
 /// A stopped container that cannot start, because Docker looks for its network by an ID that no longer exists.
 pub(super) struct Stranded {
@@ -44,50 +28,22 @@ pub(super) struct Stranded {
     is_bound_by_id: bool,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Version {
-    version: String,
-    #[serde(default)]
-    components: Vec<Component>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Component {
-    name: String,
-}
-
 impl Docker {
     /// Looks for Docker. Fails if the daemon's configuration, which names the socket, is invalid.
     pub(super) fn find() -> Result<Presence, Error> {
-        let config = ::daemon::Config::load(&::daemon::Flags::default(), None, |name| std::env::var(name).ok())?;
-        let Some(socket) = config.docker_socket else { return Ok(Presence::Absent) };
-        if starts_on_demand() {
-            return Ok(stopped(&socket));
-        }
-
-        let client = Arc::new(DockerClient::with_timeout(socket.clone(), TIMEOUT));
-        let version: Version = match client.get("/version") {
-            Ok(version) => version,
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-                return Ok(if runtime::is_on_path("dockerd") { stopped(&socket) } else { Presence::Absent });
-            }
-            Err(error) => return Ok(Presence::Unusable(format!("Docker does not respond: {error}"))),
-        };
-
-        // The podman-docker package links Docker's socket to Podman's.
-        if version.components.iter().any(|component| component.name.starts_with("Podman")) {
-            return Ok(Presence::Absent);
-        }
-        let major = version.version.split('.').next().and_then(|major| major.parse::<u32>().ok());
-        let needs_subnet = major.is_none_or(|major| major < ANY_ADDRESS_VERSION);
-        Ok(Presence::Usable(Runtime::Docker(Self { client, needs_subnet })))
+        let Some(socket) = docker::daemon_config()?.docker_socket else { return Ok(Presence::Absent) };
+        Ok(match Self::open(&socket) {
+            Ok(docker) => Presence::Usable(Runtime::Docker(docker)),
+            Err(Unavailable::NotListening) if !runtime::is_on_path("dockerd") => Presence::Absent,
+            Err(Unavailable::NotListening | Unavailable::OnDemand) => stopped(&socket),
+            Err(Unavailable::Podman) => Presence::Absent,
+            Err(Unavailable::Unresponsive(error)) => Presence::Unusable(format!("Docker does not respond: {error}")),
+        })
     }
 
     pub(super) fn networks(&self) -> Result<Vec<RuntimeNetwork>, Error> {
         let mut networks = Vec::new();
-        for network in self.client.networks().map_err(failed("list Docker's networks"))? {
+        for network in self.list_networks()? {
             let subnets = network.subnets();
             let NetworkSummary { id, name, driver, options, .. } = network;
             networks.push(RuntimeNetwork { id, name, driver, options, subnets });
@@ -98,33 +54,18 @@ impl Docker {
     /// Creates the network `name`, which refers to `network`. Only Docker learns `subnet`, and only if it must.
     pub(super) fn create_network(&self, name: &str, network: &NetworkView, subnet: Option<IpNet>) -> Result<(), Error> {
         let mut pools = Vec::new();
-        if self.needs_subnet
+        if self.version < ANY_ADDRESS_VERSION
             && let Some(subnet) = subnet
         {
             pools.push(json!({ "Subnet": subnet.to_string() }));
         }
 
         let definition = json!({
-            "Name": name,
-            "CheckDuplicate": true,
             "Driver": format!("trunkline-{}", network.driver),
             "IPAM": { "Driver": "trunkline", "Config": pools },
             "Options": { "network": network.name },
         });
-        match self.client.exchange(&Method::POST, "/networks/create", definition.to_string().as_bytes()) {
-            Ok(_) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let message =
-                    format!("failed to create Docker network {name}: {error}; hint: run `trunkline install --docker`");
-                Err(super::failure(ErrorCode::RuntimeUnavailable, message))
-            }
-            Err(error) => Err(failed(&format!("create Docker network {name}"))(error)),
-        }
-    }
-
-    pub(super) fn remove_network(&self, name: &str) -> Result<(), Error> {
-        let removed = self.client.exchange(&Method::DELETE, &format!("/networks/{name}"), &[]);
-        removed.map(drop).map_err(failed(&format!("remove Docker network {name}")))
+        self.add_network(name, definition)
     }
 
     /// Imports the test image from `archive`, starts the container `name` from it, and returns its process ID.
@@ -178,8 +119,7 @@ impl Docker {
             for (network, id) in container.networks() {
                 if !id.is_empty() && id != network && networks.iter().all(|current| current.id != id) {
                     removed.push(network.to_owned());
-                    let mode = container.network_mode();
-                    is_bound_by_id |= mode.len() >= SHORT_ID_LEN && id.starts_with(mode);
+                    is_bound_by_id |= docker::is_id(container.network_mode(), id);
                 }
             }
 
@@ -193,45 +133,25 @@ impl Docker {
     }
 
     /// Makes a container refer to its removed networks by name, with its earlier settings.
-    ///
-    /// Docker replaces the endpoint of the same name, so there is no moment at which the container has none. It also
-    /// accepts a network that Compose has yet to create again (`ConnectToNetwork` in moby).
     pub(super) fn reconnect(&self, Stranded { id, networks, is_bound_by_id, .. }: &Stranded) -> io::Result<()> {
         if *is_bound_by_id {
             return Err(io::Error::other("it was created with the ID of the removed network, which cannot be changed"));
         }
 
-        let container: Value = self.client.get(&format!("/containers/{id}/json"))?;
+        let Some(container) = self.container(id)? else { return Err(io::Error::other("it has been removed")) };
         for network in networks {
-            if let Some(endpoint) = container["NetworkSettings"]["Networks"][network].as_object() {
-                let mut endpoint = endpoint.clone();
-                endpoint.retain(|field, _| CONFIGURED_FIELDS.contains(&field.as_str()));
-                self.client.connect(network, &json!({ "Container": id, "EndpointConfig": endpoint }))?;
+            if container.has_network(network) {
+                self.connect(id, network, &container.endpoint_config(network)?)?;
             }
         }
         Ok(())
     }
 }
 
-/// Returns whether Docker is stopped, although systemd holds its socket. A request would start it and its containers.
-fn starts_on_demand() -> bool {
-    let arguments = ["is-active", "docker.socket", "docker.service"];
-    let states = kernel::child::output(Command::new("systemctl").args(arguments), &[], kernel::child::TIMEOUT);
-    states.is_ok_and(|states| states.stdout == b"active\ninactive\n")
-}
-
 fn stopped(socket: &Path) -> Presence {
-    let start = match Installation::detect(Path::exists) {
-        Installation::Systemd => "run `systemctl start docker`",
-        Installation::OpenRc => "run `rc-service docker start`",
-        Installation::Plugin | Installation::Manual => "start Docker",
-    };
     Presence::Unusable(format!(
-        "Docker is installed, but is not running at {}; hint: {start}, and repeat the setup",
-        socket.display()
+        "Docker is installed, but is not running at {}; hint: {}, and repeat the setup",
+        socket.display(),
+        docker::start_hint()
     ))
-}
-
-fn failed(operation: &str) -> impl FnOnce(io::Error) -> Error {
-    move |error| super::failure(ErrorCode::RuntimeUnavailable, format!("failed to {operation}: {error}"))
 }

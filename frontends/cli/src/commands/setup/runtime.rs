@@ -6,9 +6,10 @@ use ipnet::IpNet;
 use model::ErrorCode;
 use model::view::NetworkView;
 
-use super::docker::{Docker, Stranded};
+use super::docker::Stranded;
 use super::podman;
 use super::trial::TestResult;
+use crate::docker::Docker;
 use crate::error::Error;
 
 /// A container runtime that can use Trunkline's drivers.

@@ -1,4 +1,4 @@
-//! The client for the Docker Engine API, which the daemon and `trunkline setup` share.
+//! The client for the Docker Engine API, which the daemon and the command line share.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};

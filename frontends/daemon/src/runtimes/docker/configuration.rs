@@ -77,6 +77,16 @@ impl DataRoot {
     }
 }
 
+/// Returns the MAC address that the user gave the Docker container `id` on the network called `network`.
+///
+/// Docker's API omits it while the container is stopped. The result is `None` if there is no such address, or if
+/// Docker's files cannot be read.
+pub fn configured_mac(id: &str, network: &str) -> Option<String> {
+    let mut container = DataRoot::default().open()?.read(id)?;
+    let mac = container.network_settings.networks.remove(network)?.desired_mac;
+    if mac.is_empty() { None } else { Some(mac) }
+}
+
 /// Opens the containers of the process `pid`, if its descriptor `link` leads to [`OPEN_FILE`].
 fn open_through(pid: u32, link: &Path) -> Option<Containers> {
     let file = fs::read_link(link).ok()?;

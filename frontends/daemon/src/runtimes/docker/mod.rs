@@ -1,7 +1,7 @@
 //! Serves the calls to Docker's plugins, which [`crate::runtimes::relay`] passes to the API socket.
 
 pub(crate) mod client;
-mod configuration;
+pub(crate) mod configuration;
 pub(crate) mod describe;
 mod directory;
 mod events;

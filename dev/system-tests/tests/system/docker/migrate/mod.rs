@@ -1,0 +1,231 @@
+//! Tests of `trunkline network migrate`. VLANs and ipvlan are in `vm::docker`.
+
+mod proxy;
+
+use std::collections::BTreeSet;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use testkit::until;
+
+use self::proxy::Fault;
+use crate::fixtures::advice;
+use crate::fixtures::docker::{DockerHost, lan};
+
+const POOL: &str = "--subnet 192.168.1.0/24 --gateway 192.168.1.254 --ip-range 192.168.1.64/28";
+const STOPPED_MAC: &str = "02:00:00:00:77:41";
+
+/// The steps for [`populate`]: create and remove the trial network, disconnect two containers, remove and create the
+/// network, and connect three containers.
+const STEPS: usize = 9;
+
+/// Creates a dual-stack network with Docker's driver, two running containers and a stopped one.
+fn populate(node: &DockerHost<'_>) {
+    node.docker(&format!(
+        "network create -d macvlan -o parent=eth0 {POOL} --aux-address nas=192.168.1.64 --ipv6 --subnet fd00:1::/64 \
+         --gateway fd00:1::254 --label com.docker.compose.project=home lan"
+    ));
+    node.start_container("--net lan", "dynamic");
+    node.start_container("--net bridge", "fixed");
+    node.docker("network connect --ip 192.168.1.40 --ip6 fd00:1::40 --alias db lan fixed");
+    node.start_container(&format!("--net lan --ip 192.168.1.41 --mac-address {STOPPED_MAC}"), "stopped");
+    node.docker("stop -t 0 stopped");
+}
+
+fn inspect(node: &DockerHost<'_>, command: &str) -> Value {
+    serde_json::from_str::<Value>(&node.docker(command)).unwrap()[0].take()
+}
+
+fn driver(node: &DockerHost<'_>) -> String {
+    node.docker("network inspect -f {{.Driver}} lan")
+}
+
+/// Returns the MAC addresses and global IP addresses that a container's interfaces really have.
+fn addresses(node: &DockerHost<'_>, container: &str) -> BTreeSet<String> {
+    let listing = node.inside(container, "ip address");
+    let lines = listing.lines().filter(|line| line.contains("link/ether") || line.contains("scope global"));
+    lines.map(|line| line.split_whitespace().nth(1).unwrap().to_owned()).collect()
+}
+
+/// Returns what must be the same with either driver.
+fn snapshot(node: &DockerHost<'_>) -> Value {
+    let network = inspect(node, "network inspect lan");
+    json!({
+        "networks": node.docker("network ls --format {{.Name}}"),
+        "settings": [network["IPAM"]["Config"], network["Options"], network["Labels"]],
+        "addresses": [addresses(node, "dynamic"), addresses(node, "fixed")],
+    })
+}
+
+/// Asserts that nothing from [`populate`] is lost. This starts the stopped container.
+fn assert_intact(node: &DockerHost<'_>, before: &Value) {
+    assert_eq!(snapshot(node), *before);
+    node.ping("dynamic", "db");
+    node.ping("fixed", "192.168.1.254");
+    node.docker("start stopped");
+    assert!(addresses(node, "stopped").contains("192.168.1.41/24"));
+}
+
+#[test]
+fn containers_keep_their_settings() {
+    let (host, router) = lan();
+    let node = DockerHost::start(&host);
+    populate(&node);
+    node.docker("create --name new --net lan --ip 192.168.1.42 --mac-address 02:00:00:00:77:42 busybox sleep 100000");
+    let before = snapshot(&node);
+
+    let (planned, steps) = proxy::migrate(&node, "--dry-run lan", Fault::Outage, 1);
+    assert!(String::from_utf8_lossy(&planned.stdout).contains("192.168.1.40, fd00:1::40"), "{planned:?}");
+    assert_eq!(steps, 0);
+
+    node.docker("pause dynamic");
+    node.ok(&format!("network migrate {}", node.docker("network ls -q -f name=lan")));
+    node.docker("unpause dynamic");
+    assert_eq!(driver(&node), "trunkline-macvlan");
+    assert_intact(&node, &before);
+    assert!(addresses(&node, "stopped").contains(STOPPED_MAC));
+    router.run("ping", ["-c", "1", "-w", "30", "fd00:1::40"]).unwrap();
+
+    node.docker("restart -t 0 dynamic new");
+    assert_eq!(snapshot(&node), before);
+    assert!(addresses(&node, "new").contains("192.168.1.42/24"));
+    assert!(addresses(&node, "new").contains("02:00:00:00:77:42"));
+    assert!(node.ok("network migrate lan").contains("already"));
+    assert_eq!(node.endpoints().len(), 4);
+    node.check();
+}
+
+/// Docker 29 gives the first address of such a range to a container, whereas a plugin is asked for a gateway.
+#[test]
+fn network_without_a_gateway_keeps_its_first_address() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker("network create -d macvlan -o parent=eth0 --subnet 192.168.1.0/24 --ip-range 192.168.1.64/28 lan");
+    node.start_container("--net lan", "first");
+    let before = addresses(&node, "first");
+
+    node.ok("network migrate lan");
+    assert_eq!(addresses(&node, "first"), before);
+    node.ping("first", "192.168.1.254");
+}
+
+#[test]
+fn container_that_exits_without_its_network_gets_it_back() {
+    let (host, router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("network create -d macvlan -o parent=eth0 {POOL} lan"));
+    let run = "run -d --restart always --net lan --ip 192.168.1.40 busybox sh -c".split(' ');
+    node.dockerd.docker_ok(run.chain(["while usleep 50000; ip address | grep -q 192.168; do :; done"])).unwrap();
+
+    node.ok("network migrate lan");
+    until!(router.run("ping", ["-c", "1", "-W", "1", "192.168.1.40"]).is_ok());
+}
+
+#[test]
+fn obstacles_are_found_before_anything_changes() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    populate(&node);
+    let id = node.docker("network inspect -f {{.Id}} lan");
+    let assert_refused = |network: &str, reason: &str| {
+        for flags in ["--dry-run", ""] {
+            let before = node.docker("network inspect lan");
+            let output = node.daemon.cli(format!("network migrate {flags} {network}").split_whitespace()).unwrap();
+            assert!(!output.success(), "{output}");
+            assert!(output.stderr.contains(reason), "{output}");
+            assert_eq!(node.docker("network inspect lan"), before);
+        }
+    };
+
+    assert_refused("../missing", "[network_not_found]");
+    assert_refused("bridge", "[unsupported]");
+
+    node.ok(&format!("network create {POOL} -o parent=eth0 rival"));
+    assert_refused("lan", "rival");
+    node.ok("network rm rival");
+
+    node.start_container(&format!("--net {id}"), "bound");
+    assert_refused("lan", "container bound");
+    node.docker("rm -f bound");
+
+    node.docker("create --name odd --net name=lan,driver-opt=color=red busybox true");
+    assert_refused("lan", "color");
+}
+
+#[test]
+fn failure_or_interruption_at_any_step_returns_to_dockers_driver() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    populate(&node);
+    let before = snapshot(&node);
+
+    // Ctrl-C has no effect once the last step has begun.
+    for (fault, steps) in [(Fault::Refusal, 1..=STEPS), (Fault::Signal(Signal::INT), 1..=STEPS - 1)] {
+        for step in steps {
+            let (output, _) = proxy::migrate(&node, "lan", fault, step);
+            println!("{fault:?} at step {step}: {output:?}");
+            assert_eq!(output.status.code(), Some(if fault == Fault::Refusal { 1 } else { 130 }));
+            assert_eq!(driver(&node), "macvlan");
+            assert_eq!(node.ok("network ls -q"), "");
+            assert_intact(&node, &before);
+            node.docker("stop -t 0 stopped");
+        }
+    }
+
+    let (output, steps) = proxy::migrate(&node, "lan", Fault::Refusal, STEPS + 1);
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(steps, STEPS);
+    assert_intact(&node, &before);
+    assert!(addresses(&node, "stopped").contains(STOPPED_MAC));
+}
+
+fn second_run_finishes_after(fault: Fault) {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    for step in 1..=STEPS {
+        populate(&node);
+        let before = snapshot(&node);
+        let (output, steps) = proxy::migrate(&node, "lan", fault, step);
+        println!("{fault:?} at step {step}: {output:?}");
+        assert!(steps >= step);
+
+        node.ok("network migrate lan");
+        assert_eq!(driver(&node), "trunkline-macvlan");
+        assert_intact(&node, &before);
+        assert!(addresses(&node, "stopped").contains(STOPPED_MAC));
+        assert_eq!(host.run("ls", ["/var/lib/trunkline/migrations"]).unwrap().stdout, "");
+
+        node.docker("rm -f dynamic fixed stopped");
+        node.docker("network rm lan");
+        assert_eq!(node.ok("network ls -q"), "");
+    }
+}
+
+#[test]
+fn second_run_finishes_after_a_kill_at_any_step() {
+    second_run_finishes_after(Fault::Signal(Signal::KILL));
+}
+
+#[test]
+fn second_run_finishes_after_a_lost_response_at_any_step() {
+    second_run_finishes_after(Fault::LostResponse);
+}
+
+#[test]
+fn settings_survive_a_failed_return_and_new_containers() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    populate(&node);
+    let before = snapshot(&node);
+
+    // Docker fails after it has disconnected the containers, and then gives one's address to another container.
+    let (output, _) = proxy::migrate(&node, "lan", Fault::Outage, 5);
+    assert!(!output.status.success(), "{output:?}");
+    node.start_container("--net lan", "newcomer");
+
+    advice::run(&node.daemon, &String::from_utf8_lossy(&output.stderr), "migrate");
+    assert_eq!(driver(&node), "trunkline-macvlan");
+    assert_intact(&node, &before);
+    node.ping("newcomer", "192.168.1.254");
+    node.check();
+}

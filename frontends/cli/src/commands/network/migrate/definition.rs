@@ -1,0 +1,206 @@
+//! The settings of a Docker network, from which it can be created with either driver.
+
+use std::collections::BTreeMap;
+
+use ::daemon::NetworkSummary;
+use ipnet::IpNet;
+use model::{ErrorCode, NetworkSpec};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::failure;
+use crate::docker::{self, Docker};
+use crate::error::Error;
+
+/// The first version of Docker whose macvlan and ipvlan drivers reserve no gateway unless the user names one.
+const OPTIONAL_GATEWAY_VERSION: u32 = 29;
+
+/// The provider of a network's driver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Driver {
+    BuiltIn,
+    Trunkline,
+}
+
+/// A network with a built-in driver, as Docker inspects it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Definition {
+    pub(super) id: String,
+    pub(super) name: String,
+    driver: String,
+    scope: String,
+    /// Absent before Docker 28.
+    #[serde(rename = "EnableIPv4")]
+    enable_ipv4: Option<bool>,
+    #[serde(rename = "EnableIPv6")]
+    enable_ipv6: bool,
+    internal: bool,
+    attachable: bool,
+    #[serde(rename = "IPAM")]
+    ipam: Ipam,
+    config_from: Value,
+    options: Option<BTreeMap<String, String>>,
+    labels: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Ipam {
+    driver: String,
+    options: Value,
+    config: Option<Vec<Pool>>,
+}
+
+/// A subnet and its reserved addresses. Docker writes an absent address as an empty string, or omits it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Pool {
+    subnet: IpNet,
+    #[serde(rename = "IPRange")]
+    ip_range: String,
+    gateway: String,
+    auxiliary_addresses: BTreeMap<String, String>,
+}
+
+impl Definition {
+    /// Inspects `network`. Fails if it is of a kind that cannot be migrated.
+    pub(super) fn read(docker: &Docker, NetworkSummary { id, name, .. }: &NetworkSummary) -> Result<Self, Error> {
+        let inspected = docker.client.get(&format!("/networks/{id}"));
+        let definition: Self = inspected.map_err(docker::failed(&format!("inspect Docker network {name}")))?;
+
+        let reason = if !matches!(definition.driver.as_str(), "macvlan" | "ipvlan") {
+            format!("its driver is {}, not macvlan or ipvlan", definition.driver)
+        } else if definition.scope != "local" {
+            "it belongs to a swarm".to_owned()
+        } else if !matches!(definition.ipam.driver.as_str(), "default" | "") {
+            format!("its addresses come from the IPAM driver {}", definition.ipam.driver)
+        } else {
+            return Ok(definition);
+        };
+        Err(failure(ErrorCode::Unsupported, format!("cannot migrate network {name}, because {reason}")))
+    }
+
+    /// Returns Docker's name for `driver`, such as `macvlan` or `trunkline-macvlan`.
+    pub(super) fn driver_name(&self, driver: Driver) -> String {
+        match driver {
+            Driver::BuiltIn => self.driver.clone(),
+            Driver::Trunkline => format!("trunkline-{}", self.driver),
+        }
+    }
+
+    /// Returns the name of the parent interface, which is empty for an isolated network.
+    pub(super) fn parent(&self) -> &str {
+        self.option("parent").unwrap_or_default()
+    }
+
+    /// Returns whether containers have the parent's MAC address, so that none can be requested.
+    pub(super) fn shares_mac(&self) -> bool {
+        self.driver == "ipvlan" || self.option("macvlan_mode") == Some("passthru")
+    }
+
+    pub(super) fn compose_project(&self) -> Option<&String> {
+        self.labels.as_ref()?.get(model::compose::PROJECT)
+    }
+
+    fn option(&self, key: &str) -> Option<&str> {
+        self.options.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Returns the request that creates the network with `driver` in the Docker of this major `version`.
+    pub(super) fn request(&self, driver: Driver, version: u32) -> Value {
+        let mut request =
+            json!({ "Driver": self.driver_name(driver), "Attachable": self.attachable, "Internal": self.internal });
+        // Docker rejects any setting that such a network inherits.
+        if driver == Driver::BuiltIn && self.config_from["Network"].as_str().is_some_and(|name| !name.is_empty()) {
+            request["ConfigFrom"] = self.config_from.clone();
+            return request;
+        }
+
+        request["EnableIPv4"] = self.enable_ipv4.into();
+        request["EnableIPv6"] = self.enable_ipv6.into();
+        request["Options"] = json!(self.options);
+        request["Labels"] = json!(self.labels);
+        request["IPAM"] = match driver {
+            Driver::BuiltIn => json!(self.ipam),
+            Driver::Trunkline => json!({ "Driver": "trunkline", "Config": self.plugin_pools(version) }),
+        };
+        request
+    }
+
+    /// Returns the pools that are in use. Older versions of Docker also list an IPv6 subnet that they ignore.
+    fn pools(&self) -> impl Iterator<Item = &Pool> {
+        self.ipam.config.iter().flatten().filter(|pool| self.enable_ipv6 || pool.subnet.addr().is_ipv4())
+    }
+
+    /// Returns the pools for Trunkline's IPAM driver.
+    ///
+    /// Docker asks a plugin for a gateway in every pool. If the built-in driver had none, that could take a container's
+    /// address. The subnet's own address stands for no gateway.
+    fn plugin_pools(&self, version: u32) -> Vec<Pool> {
+        let mut pools: Vec<Pool> = self.pools().cloned().collect();
+        for pool in &mut pools {
+            if pool.gateway.is_empty() && version >= OPTIONAL_GATEWAY_VERSION {
+                pool.gateway = pool.subnet.network().to_string();
+            }
+        }
+        pools
+    }
+
+    /// Returns the same settings as a Trunkline network called `name`.
+    pub(super) fn spec(&self, name: &str) -> NetworkSpec {
+        let mut spec = NetworkSpec {
+            name: name.to_owned(),
+            driver: self.driver.clone(),
+            ipv6: self.enable_ipv6,
+            internal: self.internal,
+            options: self.options.clone().unwrap_or_default(),
+            ..NetworkSpec::default()
+        };
+        // Some versions repeat these flags among the options.
+        spec.options.retain(|key, _| !key.starts_with("com.docker.network.enable_ipv"));
+
+        // Docker lists a subnet once for each of its ranges.
+        for pool in self.pools() {
+            let subnet = pool.subnet.trunc().to_string();
+            if !spec.subnets.contains(&subnet) {
+                spec.subnets.push(subnet);
+            }
+            if !pool.gateway.is_empty() && !spec.gateways.contains(&pool.gateway) {
+                spec.gateways.push(pool.gateway.clone());
+            }
+            if let Ok(range) = pool.ip_range.parse::<IpNet>() {
+                spec.ip_ranges.push(range.trunc().to_string());
+            }
+            spec.aux_addresses.extend(pool.auxiliary_addresses.clone());
+        }
+        spec
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_pools(pools: Value) -> Definition {
+        let network = json!({ "Driver": "ipvlan", "Options": null, "IPAM": { "Driver": "default", "Config": pools } });
+        serde_json::from_value(network).unwrap()
+    }
+
+    #[test]
+    fn no_gateway_is_reserved_where_docker_reserved_none() {
+        let definition = with_pools(json!([{ "Subnet": "10.30.0.0/24", "IPRange": "" }]));
+        let gateway = |driver, version| definition.request(driver, version)["IPAM"]["Config"][0]["Gateway"].clone();
+        assert_eq!(gateway(Driver::Trunkline, 29), "10.30.0.0");
+        assert_eq!(gateway(Driver::Trunkline, 26), "");
+        assert_eq!(gateway(Driver::BuiltIn, 29), "");
+    }
+
+    #[test]
+    fn spec_omits_what_older_versions_of_docker_ignore() {
+        let pools = json!([{ "Subnet": "10.30.0.7/24", "IPRange": "10.30.0.70/28" }, { "Subnet": "fd00::/64" }]);
+        let spec = with_pools(pools).spec("lan");
+        assert_eq!(spec.subnets, ["10.30.0.0/24"]);
+        assert_eq!(spec.ip_ranges, ["10.30.0.64/28"]);
+    }
+}

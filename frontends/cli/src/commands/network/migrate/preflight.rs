@@ -1,0 +1,80 @@
+//! Finds out whether Trunkline accepts a network, before any container is disconnected.
+
+use api::call;
+use model::view::NetworkView;
+use model::{DriverKind, ErrorCode, Name, NameKind, Subnet};
+
+use super::definition::{Definition, Driver};
+use super::failure;
+use crate::docker::Docker;
+use crate::error::Error;
+use crate::output;
+use crate::session::Session;
+
+/// The name of the temporary network. Migrations run one at a time.
+const TRIAL_NETWORK: &str = "trunkline-migration-trial";
+
+/// Lets the daemon validate the network's settings, and prints its warnings. Changes nothing.
+pub(super) fn check_settings(session: &Session, definition: &Definition) -> Result<(), Error> {
+    let name = &definition.name;
+    Name::new(NameKind::Network, name)?;
+    let mut daemon = session.daemon()?;
+    let networks = daemon.send(&call::networks())?;
+
+    // The real name is taken if another host of the cluster has migrated first, which is no obstacle.
+    let unused_name = format!("{TRIAL_NETWORK}-plan");
+    let plan = daemon.send(&call::plan_network(&definition.spec(&unused_name)))?;
+
+    // Docker would accept the new network, and fail only when a container connects.
+    if let Some(rival) = networks.iter().find(|other| is_rival(other, name, &plan.subnets)) {
+        let rival = &rival.name;
+        let message = format!(
+            "cannot migrate network {name}, because Trunkline's network {rival} has the same name or address pool; \
+             hint: remove that network first"
+        );
+        return Err(failure(ErrorCode::NetworkExists, message));
+    }
+
+    for warning in &plan.warnings {
+        output::warn(&warning.replace(&unused_name, name));
+    }
+    Ok(())
+}
+
+/// Returns whether a Docker network with this `name` and these `subnets` can neither join `other` nor exist beside it.
+fn is_rival(other: &NetworkView, name: &str, subnets: &[Subnet]) -> bool {
+    if other.name == name {
+        return other.driver == DriverKind::Overlay;
+    }
+    if other.name.starts_with(TRIAL_NETWORK) {
+        return false;
+    }
+
+    let mut used = other.subnets.iter().map(|used| &used.subnet).filter(|subnet| !subnet.learned);
+    used.any(|used| subnets.iter().any(|own| own.prefix == used.prefix && own.ranges == used.ranges))
+}
+
+/// Creates a temporary network with Trunkline's driver, which shows that Docker reaches the plugin and that both accept
+/// the request.
+pub(super) fn try_driver(docker: &Docker, definition: &Definition) -> Result<(), Error> {
+    let mut request = definition.request(Driver::Trunkline, docker.version);
+    // With the labels, Compose would take the network for its own.
+    request["Labels"].take();
+    let created = docker.add_network(TRIAL_NETWORK, request);
+
+    // Docker may have created it even if the request failed.
+    if let Err(error) = remove_trial(docker) {
+        // Containers stay on their network if Docker is failing, but the user should not have to clean up.
+        remove_trial(docker)?;
+        return created.and(Err(error));
+    }
+    created
+}
+
+/// Removes the temporary network, if it exists.
+pub(super) fn remove_trial(docker: &Docker) -> Result<(), Error> {
+    if docker.network(TRIAL_NETWORK)?.is_some() {
+        docker.remove_network(TRIAL_NETWORK)?;
+    }
+    Ok(())
+}
