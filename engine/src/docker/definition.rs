@@ -193,10 +193,19 @@ impl Definition {
 
         if let Some(subnet) = self.subnets().find(|subnet| !self.is_available(network, *subnet)) {
             let available: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
+            // A subnet that Trunkline chose is unavailable only if the network lacks its address family.
+            let hint = if !self.chosen.contains(&subnet) {
+                "add --ipam-driver trunkline, and either omit --subnet or specify one of the network's subnets"
+            } else if subnet.addr().is_ipv6() {
+                "omit --ipv6"
+            } else if available.is_empty() {
+                "use --ipam-driver null"
+            } else {
+                "use --ipv6 with --ipv4=false, which needs Docker 28 or later"
+            };
+            let available = available.join(", ");
             return mismatch(format!(
-                "Docker chose subnet {subnet}, but network {name} uses {}; hint: add --ipam-driver trunkline, and \
-                 either omit --subnet or specify one of the network's subnets",
-                available.join(", ")
+                "Docker chose subnet {subnet}, but network {name} uses {available}; hint: {hint}"
             ));
         }
         if let Some(range) = self.placeholders(network).iter().find_map(|pool| pool.range) {

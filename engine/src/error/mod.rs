@@ -181,8 +181,9 @@ pub enum Error {
     },
     /// A network with the requested name exists but has different settings.
     #[error(
-        "network {network} already exists with different settings: {difference}; hint: match the existing settings, \
-         choose another name, or change the network with `trunkline network update` or `trunkline network rm {network}`"
+        "network {network} already exists with different settings: {difference}; hint: to use it as it is, recreate \
+         the Docker or Podman network with -o network={network}; otherwise, match the existing settings, choose \
+         another name, or change the network with `trunkline network update` or `trunkline network rm {network}`"
     )]
     NetworkMismatch {
         /// The network name.

@@ -141,6 +141,16 @@ pub(crate) fn network(kind: DriverKind, mut request: CreateNetwork) -> Result<Ru
         return Err(invalid_option("option gateway cannot change an existing network; hint: omit -o gateway"));
     }
 
+    // Without --ipv6, Docker drops an IPv6 subnet before the driver sees it.
+    if let Some(IpAddr::V6(gateway)) = gateway
+        && request.ipv6.is_empty()
+    {
+        return Err(invalid_option(&format!(
+            "gateway {gateway} needs an IPv6 subnet, which Docker ignores unless IPv6 is enabled; hint: add --ipv6, \
+             which is `enable_ipv6: true` in Compose"
+        )));
+    }
+
     if request.ipv4.iter().chain(&request.ipv6).any(is_foreign) {
         spec.labels.insert(engine::DOCKER_IPAM_LABEL.into(), "default".into());
     }

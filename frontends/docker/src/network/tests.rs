@@ -51,6 +51,13 @@ fn create_network_accepts_nulls_and_rejects_invalid_values() {
     assert_eq!(error.to_string(), "option parent must be a string");
 }
 
+#[test]
+fn ipv6_gateway_without_ipv6_names_dockers_flag() {
+    let options = json!({ "com.docker.network.generic": { "parent": "eth0", "gateway": "fe80::1" } });
+    let error = parse_network(json!({ "Options": options, "IPv4Data": [{ "Pool": "10.1.0.0/24" }] })).unwrap_err();
+    assert!(error.to_string().contains("add --ipv6"), "{error}");
+}
+
 fn route(destination: &str, via: Option<&str>) -> Route {
     let via = via.map(|v| v.parse().unwrap());
     Route { destination: destination.parse().unwrap(), via, source: None, metric: None, settings: Default::default() }

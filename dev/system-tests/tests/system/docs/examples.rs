@@ -44,6 +44,7 @@ fn compose_lan_examples_are_reachable() {
     compose_up(&host, "examples/compose/static-ip.yaml");
     assert_serves_page(&lan.laptop, "192.168.1.210");
     assert_serves_page(&lan.host1, "192.168.1.210");
+    host.ok("trunkline check");
 }
 
 #[test]
@@ -58,6 +59,7 @@ fn compose_overlay_service_resolves_from_containers_and_the_lan() {
     let query = ["+short", "@192.168.1.10", "web.app.internal"];
     until!(lan.laptop.run("dig", query).is_ok_and(|answer| answer.stdout.trim() == address));
     assert_eq!(host.ok("docker compose run --rm web wget -qO- http://web.app.internal"), "Hello from the overlay");
+    host.ok("trunkline check");
 }
 
 #[test]
@@ -76,6 +78,7 @@ fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
     testkit::until!(host.ok("systemctl show web -P ActiveState") == "active");
     assert_serves_page(&lan.laptop, &host.ok("podman exec web hostname -i"));
     assert!(host.ok("trunkline endpoint ls").contains("02:00:00:00:00:90"));
+    host.ok("trunkline check");
     assert_eq!(host.ok("systemctl stop web && systemctl show web -P ActiveState"), "inactive");
 }
 

@@ -1,12 +1,12 @@
 //! Runs the pages about `trunkline expose`, and tests it with a terminal, Podman and the package's removal.
 
-use testkit::{Host, Lan, until, until_eq};
+use testkit::{Host, Lan, until_eq, wait_for};
 
 use super::clusters::CADDY_IMAGE;
 use super::lan::Node;
 use super::runner::run_page;
 use super::tailnet;
-use crate::fixtures::recipes;
+use crate::fixtures::{advice, recipes};
 
 fn opens(client: &Node<'_>, url: &str, page: &str) {
     until_eq(url, &page, || client.shell(&format!("curl -m 5 {url}")).stdout.trim().to_owned());
@@ -20,10 +20,11 @@ fn guide_works_and_nothing_depends_on_the_package() {
     host.start_docker();
     host.machine.start_sample_projects().unwrap();
 
+    run_page("docs/guides/expose.md", &[&host, &laptop]);
+
     // Only a person at a terminal can agree.
     assert!(host.ok("echo y | trunkline setup").contains("http://paperless.local"));
     assert_eq!(host.ok("trunkline endpoint ls --quiet"), "");
-    run_page("docs/guides/expose.md", &[&host, &laptop]);
     host.ok("echo y | script -qec 'trunkline setup' /dev/null");
     opens(&laptop, "http://paperless.local", "Paperless");
 
@@ -35,9 +36,12 @@ fn guide_works_and_nothing_depends_on_the_package() {
         host.ok(&format!("podman run -d {flags} docker.io/library/busybox sh -c '{server}'"));
         if page == "first" {
             // Docker's forwarding policy also closes the old URLs of Podman's containers.
-            until!(host.shell("trunkline check").to_string().contains("expose_blocked"));
+            let report = wait_for("check reports the firewall", || {
+                let report = host.shell("trunkline check").to_string();
+                report.contains("expose_blocked").then_some(report)
+            });
             assert!(!laptop.shell("curl -m 2 http://192.168.1.10:3000").success());
-            host.ok("iptables -I DOCKER-USER -i podman0 -j ACCEPT && iptables -I DOCKER-USER -o podman0 -j ACCEPT");
+            host.ok(&advice::command(&report, "iptables"));
         }
         opens(&laptop, "http://wiki.local", page);
     }

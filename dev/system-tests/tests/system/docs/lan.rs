@@ -92,10 +92,10 @@ impl<'h> Node<'h> {
         output.stdout.trim().to_owned()
     }
 
-    /// Writes a file. A relative path is resolved against the working directory.
+    /// Writes a file, and creates its directory. A relative path is resolved against the working directory.
     pub(super) fn write(&self, path: &str, content: &str) {
         let path = self.directory.join(path);
-        let args = ["sh", "-c", r#"printf %s "$1" > "$0""#, path.to_str().unwrap(), content];
+        let args = ["sh", "-c", r#"mkdir -p "${0%/*}" && printf %s "$1" > "$0""#, path.to_str().unwrap(), content];
         let output = self.machine.output(args).unwrap();
         assert!(output.success(), "{output}");
     }

@@ -1,4 +1,4 @@
-//! Runs the README, the getting-started pages and `examples/` on hosts with systemd, Docker and Podman.
+//! Runs the README, the tutorials, the main guides and `examples/` on hosts with systemd, Docker and Podman.
 //!
 //! See [`markdown`] for how to write code blocks on these pages.
 
@@ -6,6 +6,7 @@ mod clusters;
 pub(crate) mod cni;
 mod examples;
 mod expose;
+mod guides;
 mod lan;
 mod markdown;
 mod policy;
@@ -21,8 +22,8 @@ use std::fs;
 use std::path::Path;
 
 use lan::Node;
+use runner::run_page;
 pub(crate) use runner::trunk_scripts;
-use runner::{run_page, run_section};
 use testkit::{Lan, until};
 
 pub(crate) fn repository() -> &'static Path {
@@ -96,27 +97,6 @@ fn two_hosts_page_works() {
     }
     run_page("docs/getting-started/two-hosts.md", &[&host1, &host2]);
     until!(host1.ok("trunkline network ls --quiet").is_empty());
-}
-
-#[test]
-fn overlay_peers_page_works() {
-    const PAGE: &str = "docs/guides/overlay-peers.md";
-    let lan = Lan::new().unwrap();
-    let host1 = Node::with_package(&lan.host1);
-    let host2 = Node::with_package(&lan.host2);
-    let nodes = [&host1, &host2];
-    for node in nodes {
-        node.start_docker();
-    }
-    run_section(PAGE, "Connect two hosts directly", &nodes);
-    run_section(PAGE, "Use a multicast group", &nodes);
-
-    host1.ok("docker rm -f db cache");
-    for node in nodes {
-        node.ok("docker network rm pair shared");
-    }
-    host2.ok(&format!("trunkline cluster join {}", host1.ok("trunkline cluster init --quiet")));
-    run_section(PAGE, "Install entries on demand", &nodes);
 }
 
 #[test]

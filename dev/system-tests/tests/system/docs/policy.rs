@@ -51,6 +51,7 @@ fn policy_example_isolates_the_database() {
     let report = daemon.cli(["explain", "other", "db:5432"]).unwrap();
     assert!(report.stdout.contains("policy_drop"), "{report}");
 
+    daemon.ok(["check"]).unwrap();
     assert_eq!(daemon.ok(["policy", "inspect", "default-deny", "web", "db"]).unwrap(), example.trim_end());
     daemon.ok(["policy", "rm", "default-deny", "web", "db"]).unwrap();
     until!(passes(&other, db.0, 5432));

@@ -1,12 +1,12 @@
-//! Runs the code blocks of a page in order.
+//! Runs the code blocks of a page in order, and checks the health of its hosts.
 
-use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::lan::Node;
 use super::markdown::{self, Action};
 use super::read;
+use crate::fixtures::advice;
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -18,45 +18,41 @@ const EXAMPLE_LEASE: &str = "192.168.1.190";
 /// Matches an address from the router's pool in a command's output.
 const ANY_LEASE: &str = "192.168.1.1...";
 
-const README: &str = "README.md";
-/// The README's host on a trunk. It needs a kernel with VLANs and ipvlan, so a test in `vm::docker` runs its commands.
+/// The host on a trunk. It needs a kernel with VLANs and ipvlan, so the tests in `vm::docker` run its commands.
 const TRUNK_HOST: &str = "trunk";
 
-/// Returns the README's scripts for [`TRUNK_HOST`].
-pub(crate) fn trunk_scripts() -> Vec<String> {
-    let blocks = markdown::parse(&read(README)).unwrap();
+/// The sections that remove what a page has built. A check at its end alone would have nothing left to test.
+const CLEANUP_HEADINGS: [&str; 4] = ["## Clean up", "## Remove the network", "## Undo it", "## Uninstall"];
+
+/// Returns a page's scripts for [`TRUNK_HOST`].
+pub(crate) fn trunk_scripts(page: &str) -> Vec<String> {
+    let blocks = markdown::parse(&read(page)).unwrap();
     let mut scripts = Vec::new();
     for action in blocks.into_iter().filter(|block| block.hosts == [TRUNK_HOST]).flat_map(|block| block.actions) {
         let Action::Run { script, .. } = action else { panic!("the host {TRUNK_HOST} cannot get files") };
         scripts.push(script);
     }
+    assert!(!scripts.is_empty(), "{page} has no commands for the host {TRUNK_HOST}");
     scripts
 }
 
-/// Runs a page on `nodes`, and panics at the first command that fails or prints unexpected output.
+/// Runs a page on `nodes`, and then `trunkline check`. Panics at the first command that fails or prints unexpected
+/// output.
 pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
-    run_lines(page, 0..usize::MAX, nodes);
-}
-
-/// Runs only the section of a page that has the second-level heading `title`.
-pub(super) fn run_section(page: &str, title: &str, nodes: &[&Node<'_>]) {
     let text = read(page);
-    let start = text.lines().position(|line| line.strip_prefix("## ") == Some(title));
-    let start = start.unwrap_or_else(|| panic!("{page} has no section {title:?}")) + 1;
-    let length = text.lines().skip(start).take_while(|line| !line.starts_with("## ")).count();
-    run_lines(page, start..start + length + 1, nodes);
-}
-
-fn run_lines(page: &str, lines: Range<usize>, nodes: &[&Node<'_>]) {
-    let mut blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
-    blocks.retain(|block| lines.contains(&block.line));
-    if page == README {
-        blocks.retain(|block| block.hosts != [TRUNK_HOST]);
-    }
+    let lines: Vec<&str> = text.lines().collect();
+    let mut blocks = markdown::parse(&text).unwrap_or_else(|error| panic!("{page}:{error}"));
+    blocks.retain(|block| block.hosts != [TRUNK_HOST]);
     assert!(blocks.iter().any(|block| !block.actions.is_empty()), "{page} has no commands");
     let mut printed = String::new();
     let mut lease = EXAMPLE_LEASE.to_owned();
+    let mut previous_line = 0;
     for block in &blocks {
+        if lines[previous_line..block.line].iter().any(|line| CLEANUP_HEADINGS.contains(line)) {
+            check(&format!("before {page}:{}", block.line), nodes);
+        }
+        previous_line = block.line;
+
         for host in &block.hosts {
             let location = format!("{page}:{} on {host}", block.line);
             let node = nodes.iter().find(|node| node.name == host);
@@ -74,6 +70,18 @@ fn run_lines(page: &str, lines: Range<usize>, nodes: &[&Node<'_>]) {
                     }
                 }
             }
+        }
+    }
+    check(&format!("after {page}"), nodes);
+}
+
+/// Asserts that `trunkline check` passes on each of the `nodes` that has Trunkline.
+fn check(location: &str, nodes: &[&Node<'_>]) {
+    for node in nodes {
+        if node.shell("command -v trunkline").success() {
+            let output = advice::repeat_unfinished_check(|| node.shell("trunkline check"));
+            println!("{location} on {}\n{output}\n", node.name);
+            assert!(output.success(), "{location} on {}\n{output}\njournal:\n{}", node.name, node.journal());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Runs the examples from Docker's macvlan and ipvlan walkthrough against Docker Engine.
 
-use testkit::{Host, Port, Switch, until};
+use testkit::{Host, Lan, Port, Switch, until};
 
 use crate::fixtures::docker::DockerHost;
 
@@ -171,6 +171,60 @@ fn ipvlan_l3_routes_between_dual_stack_subnets() {
 }
 
 #[test]
+fn guides_work_on_a_trunk() {
+    for page in ["docs/guides/vlans-ipv6.md", "docs/guides/host-access.md"] {
+        let lan = Lan::new().unwrap();
+        lan.add_vlans().unwrap();
+        let node = DockerHost::start(&lan.host1);
+        for script in crate::docs::trunk_scripts(page) {
+            lan.host1.run("sh", ["-ec", &script]).unwrap();
+        }
+
+        // The page's container has exited, and `check` sends its probes from one.
+        node.start_container("--net iot", "probe");
+        node.check();
+    }
+}
+
+#[test]
+fn migration_replaces_dockers_vlans_and_keeps_the_hosts_routes() {
+    let lan = Lan::new().unwrap();
+    lan.add_vlans().unwrap();
+    let _remote = lan.add_remote_host().unwrap();
+    let node = DockerHost::start(&lan.host1);
+    let before = links(&node);
+    node.docker("network create -d macvlan -o parent=eth0.20 --subnet 192.168.20.0/24 --gateway 192.168.20.1 bridged");
+    node.docker("network create -d ipvlan -o parent=eth0.30 --subnet 10.30.0.0/24 -o ipvlan_mode=l3 routed");
+    lan.host1.add_address("eth0.30", "192.168.30.10/24").unwrap();
+    lan.host1.run("ip", "route add default via 192.168.30.1 metric 5000".split(' ')).unwrap();
+
+    for name in ["bridged", "routed"] {
+        node.start_container(&format!("--net {name}"), name);
+        let address = || node.docker(&format!("inspect -f {{{{.NetworkSettings.Networks.{name}.IPAddress}}}} {name}"));
+        let original = address();
+
+        // Trunkline refuses a container whose address answers on the LAN, which makes the migration return.
+        if name == "bridged" {
+            lan.router.add_address("eth0.20", &format!("{original}/32")).unwrap();
+            let refused = node.daemon.cli(["network", "migrate", name]).unwrap();
+            assert!(refused.stderr.contains("[address_in_use]"), "{refused}");
+            lan.router.run("ip", ["address", "del", &format!("{original}/32"), "dev", "eth0.20"]).unwrap();
+            node.ping(name, "203.0.113.10");
+        }
+
+        node.ok(&format!("network migrate {name}"));
+        assert_eq!(address(), original);
+        node.ping(name, "203.0.113.10");
+    }
+    assert_eq!(node.endpoints().len(), 2);
+    node.check();
+
+    node.docker("rm -f bridged routed");
+    node.docker("network rm bridged routed");
+    assert_eq!(links(&node), before);
+}
+
+#[test]
 fn exposed_container_works_with_ipvlan() {
     crate::expose::only_published_ports_open_and_nothing_else_changes("ipvlan");
 }
@@ -195,7 +249,7 @@ fn readme_networks_share_a_trunk() {
     // The README's first example has put macvlan interfaces on the trunk itself.
     host.run("ip", "link add lan0 link eth0 up type macvlan mode bridge".split(' ')).unwrap();
     let sudo = format!(r#"sudo() {{ DOCKER_HOST=unix://{} "$@"; }}"#, node.dockerd.socket().display());
-    for script in crate::docs::trunk_scripts() {
+    for script in crate::docs::trunk_scripts("README.md") {
         host.run("sh", ["-ec", &format!("{sudo}\n{script}")]).unwrap();
     }
     node.check();
