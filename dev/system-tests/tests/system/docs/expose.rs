@@ -1,11 +1,11 @@
 //! Runs the pages about `trunkline expose`, and tests it with a terminal, Podman and the package's removal.
 
-use testkit::{Host, Lan, until_eq, wait_for};
+use testkit::{Host, Lan, until, until_eq};
 
 use super::clusters::CADDY_IMAGE;
 use super::lan::Node;
 use super::runner::run_page;
-use super::tailnet;
+use super::{read, tailnet};
 use crate::fixtures::{advice, recipes};
 
 fn opens(client: &Node<'_>, url: &str, page: &str) {
@@ -14,13 +14,14 @@ fn opens(client: &Node<'_>, url: &str, page: &str) {
 
 #[test]
 fn guide_works_and_nothing_depends_on_the_package() {
+    const PAGE: &str = "docs/guides/expose.md";
     let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     let laptop = Node::with_mdns(&lan.laptop);
     host.start_docker();
     host.machine.start_sample_projects().unwrap();
 
-    run_page("docs/guides/expose.md", &[&host, &laptop]);
+    run_page(PAGE, &[&host, &laptop]);
 
     // Only a person at a terminal can agree.
     assert!(host.ok("echo y | trunkline setup").contains("http://paperless.local"));
@@ -29,19 +30,18 @@ fn guide_works_and_nothing_depends_on_the_package() {
     opens(&laptop, "http://paperless.local", "Paperless");
 
     host.machine.import_busybox("podman").unwrap();
-    host.ok("systemctl start podman.socket");
+    host.ok(&advice::command(&read(PAGE), "podman.socket"));
     for page in ["first", "second"] {
         let server = recipes::serve(3000, page);
         let flags = "--replace --stop-timeout 0 --name wiki -p 3000:3000";
         host.ok(&format!("podman run -d {flags} docker.io/library/busybox sh -c '{server}'"));
         if page == "first" {
             // Docker's forwarding policy also closes the old URLs of Podman's containers.
-            let report = wait_for("check reports the firewall", || {
-                let report = host.shell("trunkline check").to_string();
-                report.contains("expose_blocked").then_some(report)
-            });
+            until!(host.shell("trunkline check").to_string().contains("expose_blocked"));
             assert!(!laptop.shell("curl -m 2 http://192.168.1.10:3000").success());
-            host.ok(&advice::command(&report, "iptables"));
+            for direction in ["-i podman0", "-o podman0"] {
+                host.ok(&advice::command(&read(PAGE), direction));
+            }
         }
         opens(&laptop, "http://wiki.local", page);
     }
