@@ -535,6 +535,11 @@ impl Engine {
         pool::request_pool(&self.cx, request)
     }
 
+    /// Returns whether [`Self::request_address`] chose `gateway` for a future network, because the user named none.
+    pub fn has_chosen_gateway(&self, gateway: IpNet) -> bool {
+        pool::has_chosen_gateway(&self.cx, gateway)
+    }
+
     /// Releases an address pool. A pool that belongs to a network remains until the network is removed.
     ///
     /// # Errors

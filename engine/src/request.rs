@@ -381,7 +381,12 @@ fn check_published(
         return if request.owner.is_some() { Ok(()) } else { check_own_ports(network, request) };
     }
     if !plan::overlay::has_egress(network) {
-        let message = format!("cannot publish port {first} because network {} is internal", network.name);
+        let reason = if network.settings.internal {
+            "is internal"
+        } else {
+            "routes through its own gateway instead of this host; hint: create the network without --gateway"
+        };
+        let message = format!("cannot publish port {first} because network {} {reason}", network.name);
         return Err(Error::Invalid(ErrorCode::Unsupported, message));
     }
 

@@ -107,7 +107,13 @@ fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Resu
     let holder = id.holder()?;
     let spec = id.spec();
     registry.addresses.allocator.add_network(holder.clone(), &[spec]).map_err(Error::ipam_in(format!("pool {id}")))?;
-    let pool = PendingPool { id, taken: BTreeSet::new(), since: system::uptime(), is_default: requested.is_none() };
+    let pool = PendingPool {
+        id,
+        taken: BTreeSet::new(),
+        since: system::uptime(),
+        is_default: requested.is_none(),
+        chosen_gateway: None,
+    };
     registry.runtimes.put_pool(pool.clone());
     drop(registry);
 
@@ -251,8 +257,9 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
         request_pool(cx, &PoolRequest { subnet: Some(id.to_string()), ..PoolRequest::default() })?;
     }
 
+    let is_automatic_gateway = gateway && address.is_none();
     let has_placeholder = id.subnet.addr().is_ipv6() && id.subnet.prefix_len() < 127;
-    if gateway && address.is_none() && has_placeholder && has_link_local_router(cx)? {
+    if is_automatic_gateway && has_placeholder && has_link_local_router(cx)? {
         // Docker rejects a gateway outside the pool. Return the subnet address, which is never assigned, as a
         // placeholder so that the network can choose the gateway.
         return cidr(id.subnet.addr(), id.subnet.prefix_len());
@@ -281,11 +288,21 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
         ));
     };
     pool.taken.insert(claimed.address);
+    if gateway {
+        pool.chosen_gateway = is_automatic_gateway.then_some(claimed.address);
+    }
     let pool = pool.clone();
     drop(registry);
 
     pending_pools::save_pool(cx, &pool)?;
     Ok(claimed.cidr())
+}
+
+/// Returns whether a pending pool has `gateway` only because the user named none.
+pub(crate) fn has_chosen_gateway(cx: &Context, gateway: IpNet) -> bool {
+    let registry = cx.registry.lock();
+    let mut pools = registry.runtimes.pools.values();
+    pools.any(|pool| pool.id.subnet == gateway.trunc() && pool.chosen_gateway == Some(gateway.addr()))
 }
 
 /// Claims a free address in a pending pool. A `gateway` gets the subnet's first address if possible.

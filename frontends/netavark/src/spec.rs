@@ -22,6 +22,22 @@ pub const IPAM_DRIVER: &str = "trunkline";
 /// Option for a gateway outside the subnet, such as a link-local router address, which Podman's `--gateway` rejects.
 pub const GATEWAY: &str = "gateway";
 
+/// The IPAM option that lists the subnets whose gateway Podman will invent, separated by commas.
+///
+/// On an overlay with `remote` or `group`, a gateway means a real router behind the tunnel. An invented one would
+/// replace egress and published ports with a dead route.
+pub const NO_GATEWAY: &str = "no_gateway";
+
+/// Removes the gateways that Podman has added to the subnets in [`NO_GATEWAY`].
+pub fn remove_invented_gateways(network: &mut Network) {
+    let Some(listed) = network.ipam_options.as_ref().and_then(|options| options.get(NO_GATEWAY)) else { return };
+    for entry in network.subnets.iter_mut().flatten() {
+        if listed.split(',').any(|subnet| subnet.parse() == Ok(entry.subnet)) {
+            entry.gateway = None;
+        }
+    }
+}
+
 /// Returns the plugin's file name for `driver`.
 pub fn file_name(driver: DriverKind) -> &'static str {
     match driver {
@@ -199,9 +215,10 @@ fn definition(
 /// Returns `definition` with the `planned` subnets and a gateway for each, unless the network is internal.
 ///
 /// After `create`, Podman defaults each missing gateway to the first host address (`ValidateSubnet` in
-/// containers/common), so that address must be reserved.
+/// containers/common), so that address must be reserved. [`NO_GATEWAY`] describes the exception.
 pub fn with_gateways(definition: &NetworkSpec, planned: &[model::Subnet]) -> NetworkSpec {
-    if definition.internal {
+    let has_named_peers = definition.driver == "overlay" && model::option::names_peers(&definition.options);
+    if definition.internal || has_named_peers {
         return definition.clone();
     }
 

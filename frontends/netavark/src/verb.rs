@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::document::{Attachment, Network, Status};
 use crate::rootless::Pause;
-use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_IPAM, NetworkTarget};
+use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_GATEWAY, NO_IPAM, NetworkTarget};
 use crate::{API_VERSION, Error};
 
 const NOT_FOUND: Option<u16> = Some(404);
@@ -108,6 +108,7 @@ impl Plugin<'_> {
     /// Fails if the input is invalid or the request to the daemon fails.
     pub fn setup(&self, path: &Path, input: &[u8]) -> Result<Status, Error> {
         let mut attachment: Attachment = read("setup", input)?;
+        spec::remove_invented_gateways(&mut attachment.network);
         // Rootless Podman publishes ports on the host itself, with the user's privileges.
         if self.rootless.is_some() && self.driver == DriverKind::Overlay {
             attachment.port_mappings = None;
@@ -231,6 +232,12 @@ fn resolved_document(mut document: Map<String, Value>, network: &NetworkView) ->
             IPAM_DRIVER
         };
         ipam.insert("driver".into(), driver.into());
+
+        if network.driver == DriverKind::Overlay && !network.settings.driver.has_stored_peers() {
+            let bare = network.subnets.iter().filter(|used| used.subnet.gateway.is_none());
+            let prefixes: Vec<String> = bare.map(|used| used.subnet.prefix.to_string()).collect();
+            ipam.insert(NO_GATEWAY.into(), prefixes.join(",").into());
+        }
     }
     Value::Object(document)
 }

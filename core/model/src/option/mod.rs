@@ -88,6 +88,12 @@ pub fn effective(options: &BTreeMap<String, String>) -> BTreeMap<&'static str, S
     values
 }
 
+/// Returns whether an overlay's `options` name its peers with `remote` or `group`, so that it needs no store.
+pub fn names_peers(options: &BTreeMap<String, String>) -> bool {
+    let values = effective(options);
+    values.contains_key(REMOTE.key) || values.contains_key(GROUP.key)
+}
+
 /// Returns the options that apply to `driver`, by canonical key, and warnings about ignored options.
 ///
 /// Options of other drivers are ignored for compatibility with existing Docker scripts.

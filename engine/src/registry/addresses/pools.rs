@@ -123,6 +123,9 @@ pub(crate) struct PendingPool {
     /// Whether the subnet was taken from the default pools, because the user specified none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_default: bool,
+    /// The gateway that was chosen because the user named none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) chosen_gateway: Option<IpAddr>,
 }
 
 /// Pending pools, keyed by the string form of their [`PoolId`].

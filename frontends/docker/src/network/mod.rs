@@ -1,5 +1,7 @@
 //! Docker's remote network driver, which maps Docker networks to Trunkline's.
 
+mod gateways;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -102,9 +104,12 @@ fn create_network(
     kind: DriverKind,
     body: &[u8],
 ) -> Result<(), Error> {
-    let request = read(body)?;
+    let mut request = read(body)?;
     if is_on_lan(kind, &request)? {
         session.finish_lan();
+    }
+    if kind == DriverKind::Overlay {
+        gateways::keep_only_named(engine, &mut request)?;
     }
 
     let mut request = network(kind, request)?;

@@ -57,7 +57,10 @@ pub(super) fn static_peers(scene: &Scene<'_>) -> Outcome {
         socket.join_multicast_v4(&Ipv4Addr::new(239, 1, 1, 1), &Ipv4Addr::new(192, 168, 1, 1)).unwrap();
         socket.set_read_timeout(Some(ATTEMPT)).unwrap();
         scene.network("app", "overlay", &format!("{SUBNET} {peers} --opt=vxlanid_list=77 --opt=vxlan_port={port}"))?;
-        let web = scene.start("web", "app", "")?;
+        let web = scene.start("web", "app", "--publish=8080:80")?;
+        web.assert_reaches(INTERNET[0]);
+        assert_port_is_published(scene, &web);
+
         let mut header = [0; 8];
         wait_for("a VXLAN packet arrives", || {
             web.reaches("10.9.0.200".parse().unwrap(), ATTEMPT / 100);
@@ -67,6 +70,13 @@ pub(super) fn static_peers(scene: &Scene<'_>) -> Outcome {
         ensure!(header[4..7] == [0, 0, 77], "the VXLAN header is {header:?}");
         scene.reset();
     }
+
+    // A named gateway is a router behind the tunnel, even at the address that runtimes choose by default.
+    let flags = format!("{SUBNET} --gateway=10.9.0.1 --opt=remote=192.168.1.1 --opt=vxlanid_list=77");
+    scene.network("app", "overlay", &flags)?;
+    let route = scene.start("web", "app", "")?.route_to(INTERNET[0]);
+    ensure!(route["gateway"] == "10.9.0.1", "the route to the internet is {route}");
+    scene.reset();
     Ok(())
 }
 
@@ -102,13 +112,18 @@ pub(super) fn multicast(scene: &Scene<'_>) -> Outcome {
 pub(super) fn published_ports(scene: &Scene<'_>) -> Outcome {
     scene.network("app", "overlay", SUBNET)?;
     let web = scene.start("web", "app", "--publish=8080:80")?;
+    assert_port_is_published(scene, &web);
+    Ok(())
+}
+
+/// Asserts that the host's port 8080 leads to port 80 of `web`.
+fn assert_port_is_published(scene: &Scene<'_>, web: &Container) {
     let listener = web.netns.enter(|| TcpListener::bind("0.0.0.0:80")).unwrap().unwrap();
     listener.set_nonblocking(true).unwrap();
     let published = format!("{HOST_ADDRESS}:8080").parse().unwrap();
     let connect = || TcpStream::connect_timeout(&published, ATTEMPT);
     let _client = wait_for("the router connects", || scene.router.enter(connect).unwrap().ok());
     until!(listener.accept().is_ok());
-    Ok(())
 }
 
 /// Two containers send a datagram from an address that is not theirs, and only the router's may arrive.
