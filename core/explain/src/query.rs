@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use expose::view::{ExposeReport, ExposeRequest};
 use model::view::Finding;
 use model::{HostId, Installation, MacAddr, Timestamp};
+use plan::routed::TableRoute;
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Entry, Flow, Route, Space, State, Traced};
@@ -131,6 +132,8 @@ pub enum Action {
         /// The index of the interface on which a forwarded packet arrives.
         input: Option<u32>,
     },
+    /// Lists the routes that cover an address, in all tables. Answer: `Routes`.
+    RoutesTo(IpAddr),
     /// Finds the routing rule that sends a packet to `table`, or that rejects it if that is `None`. Answer: `Rule`.
     Rule {
         /// The packet's addresses.
@@ -140,6 +143,8 @@ pub enum Action {
     },
     /// Lists the neighbor entries for an address. Answer: `Entries`.
     Neighbors(IpAddr),
+    /// Lists some of the neighbors that the interface with this index has resolved. Answer: `Entries`.
+    NeighborsOn(u32),
     /// Lists the forwarding database entries for a MAC address, and the default ones. Answer: `Entries`.
     Fdb(#[serde(with = "crate::any_mac")] MacAddr),
     /// Asks who has each address, with ARP or neighbor discovery. Answer: `Owners`.
@@ -224,6 +229,8 @@ pub enum Answer {
     },
     /// The route.
     Route(Route),
+    /// The routes, with one entry for each next hop.
+    Routes(Vec<TableRoute>),
     /// The rule's priority, by which `ip rule` lists it.
     Rule(Option<u32>),
     /// The table entries.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use model::{Endpoint, EndpointRoute, Network};
+use model::{Endpoint, EndpointRoute, Network, Runtime};
 
 use crate::macvlan_ipvlan;
 use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Route, Sysctl};
@@ -145,9 +145,13 @@ fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
         return requested.iter().map(|route| custom_route(network, endpoint, &addresses, route)).collect();
     }
 
+    // Docker gives a container only one default route, which a dummy parent must not take.
+    let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);
+    let is_internal = network.settings.internal || (is_docker && network.has_own_dummy());
+
     // L3 mode does not use ARP, so routes have no next hop. Internal networks route only to their other subnets.
     let settings = &network.settings;
-    if settings.driver.is_routed() && settings.internal {
+    if settings.driver.is_routed() && is_internal {
         return other_subnets(network, &addresses)
             .filter(|prefix| has_family(&addresses, prefix.addr().is_ipv6()))
             .map(|prefix| Route::new(prefix, None))

@@ -44,6 +44,7 @@ pub mod port_filter;
 pub mod ports;
 mod readdress;
 pub mod replies;
+pub mod routed;
 pub mod shaping;
 mod show;
 mod test_link;

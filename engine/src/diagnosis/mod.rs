@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use model::view::{Finding, StoreState};
 use model::{EndpointId, FindingCode, HostId, NetworkId, Problem, Subject};
+use plan::routed::Uplink;
 
 use crate::Error;
 use crate::context::Context;
@@ -31,6 +32,7 @@ use crate::diagnosis::peer_tunnels::Tunnels;
 use crate::managers::board::outcome::{Fault, Outcome};
 use crate::managers::dhcp::server_check;
 use crate::managers::set::Managers;
+use crate::networks::uplink;
 use crate::views::hosts;
 
 /// A handle to the board and to the engine's part of the tests. A test is identified by its name, and its subjects by
@@ -156,6 +158,30 @@ impl Diagnosis<'_> {
     /// Returns the names of the parent interfaces that have local endpoints and allow probes.
     pub fn probed_parents(self) -> BTreeSet<String> {
         switch::parents(self.cx)
+    }
+
+    /// Returns this host's endpoints on ipvlan L3 and L3S networks.
+    pub fn routed_endpoints(self) -> Vec<EndpointId> {
+        let registry = self.cx.registry.lock();
+        let routed = registry.ready_networks().filter(|network| network.settings.driver.is_routed());
+        routed.flat_map(|network| registry.endpoints.on(&network.id)).map(|endpoint| endpoint.id.clone()).collect()
+    }
+
+    /// Returns the parent of a routed network in each of its address families, if its traffic should leave the host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the network does not exist, or the kernel cannot be read.
+    pub fn uplinks(self, network: &NetworkId) -> Result<Vec<Uplink>, Error> {
+        let network = self.cx.registry.lock().network(network.as_str())?.clone();
+        uplink::of_network(self.cx, &network)
+    }
+
+    /// Returns whether `parent` is known to be a dummy interface, or a VLAN on one.
+    pub fn rests_on_dummy(self, parent: &str) -> bool {
+        let Ok(name) = parent.parse() else { return false };
+        let Ok(Some(link)) = self.cx.kernel.host_link(&name) else { return false };
+        uplink::rests_on_dummy(self.cx, &link).unwrap_or(false)
     }
 
     /// Returns the newest endpoint on `parent` and its gateway, if containers there use the host's MAC address.

@@ -21,13 +21,9 @@ const SETTLING_MS: Range<u64> = 250..30_000;
 
 /// Returns the routes that Docker is asked to add for an endpoint, if it is the only one in its sandbox.
 pub(super) fn runtime_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
-    // A dummy parent has no external connectivity, so it must not take the container's only default route.
-    let mut network = network.clone();
-    network.settings.internal |= network.has_own_dummy();
-
-    let mut routes = plan::endpoint(&network, endpoint).routes;
+    let mut routes = plan::endpoint(network, endpoint).routes;
     for route in &mut routes {
-        add_next_hop(route, &network, endpoint);
+        add_next_hop(route, network, endpoint);
     }
     routes
 }

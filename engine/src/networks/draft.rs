@@ -11,8 +11,8 @@ use model::{
 use plan::parent;
 use plan::parent::Tenant;
 
-use crate::networks::mistakes;
 use crate::networks::mistakes::ParentFacts;
+use crate::networks::{mistakes, uplink};
 use crate::records::Records;
 use crate::registry::addresses::address_space::NetworkPlacement;
 use crate::registry::addresses::{address_space, pools};
@@ -174,6 +174,7 @@ fn host_warnings(host: &HostFacts, name: &Name, settings: &Settings, subnets: &[
     if let Some(problem) = mistakes::range_on_lan(name.as_str(), &host.facts, settings, subnets) {
         warnings.push(problem.into_finding(Subject::Network, name).message());
     }
+    warnings.extend(host.facts.uplinks.iter().filter_map(|parent| uplink::describe_lack(parent, subnets)));
 
     if settings.driver.traits().takes_parent
         && let Some(warning) = passthru_warning(host)

@@ -13,8 +13,8 @@ use crate::interfaces::host_ip;
 use crate::managers::host_access::lan_sources;
 use crate::managers::overlay_access::participation;
 use crate::networks::draft::HostFacts;
-use crate::networks::mistakes;
 use crate::networks::mistakes::ParentFacts;
+use crate::networks::{mistakes, uplink};
 use crate::{Error, system};
 
 /// The default MTU of a dummy interface, in bytes (net/ethernet/eth.c, `ether_setup`).
@@ -90,6 +90,14 @@ pub(super) fn inspect_host(
     } else {
         ParentFacts::default()
     };
+    if driver.is_routed()
+        && !resolved.settings.internal
+        && let Some(name) = &choice.name
+        && let Some(lowest) = &lowest
+        && !uplink::rests_on_dummy(cx, lowest)?
+    {
+        facts.uplinks = uplink::read(cx, name, existing_parent.map(|link| link.index))?;
+    }
     facts.down = lowest.filter(|link| !link.up).map(|link| link.name);
 
     let needs_default_subnet = resolved.default_ipv4 || resolved.default_ipv6;

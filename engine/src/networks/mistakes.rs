@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use model::view::Finding;
 use model::{FindingCode, LinkName, Network, Problem, Settings, Subject, Subnet};
+use plan::routed::Uplink;
 use plan::{LinkInfo, ObservedKind};
 
 use crate::Error;
@@ -25,6 +26,8 @@ pub(crate) struct ParentFacts {
     pub(crate) is_local_bridge: bool,
     /// The name of the parent, or of the existing link below it, if that link is down.
     pub(crate) down: Option<String>,
+    /// The parent in each address family, if the host must route for a new network.
+    pub(crate) uplinks: Vec<Uplink>,
 }
 
 pub(super) fn parent_facts(cx: &Context, link: &LinkInfo) -> Result<ParentFacts, Error> {
@@ -48,7 +51,7 @@ pub(super) fn parent_facts(cx: &Context, link: &LinkInfo) -> Result<ParentFacts,
     } else {
         false
     };
-    Ok(ParentFacts { addresses, leased, gateways, is_local_bridge, down: None })
+    Ok(ParentFacts { addresses, leased, gateways, is_local_bridge, ..ParentFacts::default() })
 }
 
 /// Returns the probable mistakes in a network that already exists.

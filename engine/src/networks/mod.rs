@@ -29,3 +29,4 @@ pub(crate) mod remove;
 #[cfg(test)]
 mod tests;
 pub(crate) mod update;
+pub(crate) mod uplink;

@@ -16,8 +16,16 @@ const SECOND: [&str; 2] = ["10.30.0.2", "fd00:30::2"];
 const BOTH: [&str; 4] = ["10.30.0.1", "10.30.0.2", "fd00:30::1", "fd00:30::2"];
 const OPTIONS: [(&str, &str); 3] = [("parent", "eth0"), ("ipvlan_mode", "l3"), ("export_routes", "")];
 
+/// Gives the host the default routes that a routed network needs on its parent.
+fn add_default_routes(fixture: &TestEngine, link: &str) {
+    for (destination, router) in [("0.0.0.0/0", "192.168.1.1"), ("::/0", "fe80::1")] {
+        fixture.kernel().add_host_route(link, plan::Route::new(destination.parse().unwrap(), router.parse().ok()));
+    }
+}
+
 /// Creates the network `n` with the containers `c1` and `c2`.
 fn start(fixture: &TestEngine) -> [SandboxPath; 2] {
+    add_default_routes(fixture, "eth0");
     fixture.create(&spec("ipvlan", "n", &["10.30.0.0/24", "fd00:30::/64"], &OPTIONS)).unwrap();
     [1, 2].map(|n| attach(fixture, n))
 }
@@ -104,6 +112,7 @@ fn routes_return_after_the_kernel_has_deleted_them() {
     };
     for fault in [&flap as &dyn Fn(), &brief_flap, &|| kernel.flush_host_addresses("eth0"), &recreate] {
         fault();
+        add_default_routes(&fixture, "eth0");
         until!(exported(&fixture) == BOTH && codes(&fixture).is_empty());
     }
 }
@@ -164,6 +173,7 @@ fn only_running_containers_have_routes_after_a_crash_a_reboot_or_a_lost_store() 
 #[test]
 fn host_without_the_option_reads_no_routes_after_startup() {
     let fixture = TestEngine::new();
+    add_default_routes(&fixture, "eth0");
     fixture.process.take_calls();
     fixture.create(&spec("ipvlan", "n", &["10.30.0.0/24", "fd00:30::/64"], &OPTIONS[..2])).unwrap();
     attach(&fixture, 1);
@@ -186,4 +196,22 @@ fn route_that_returns_first_does_not_hide_the_loss_of_the_others() {
         fixture.kernel().change_host_link("eth0", |_| ());
         until!(exported(&fixture) == BOTH);
     }
+}
+
+#[test]
+fn parent_without_routes_is_a_fault_only_for_containers_on_a_host_with_a_router() {
+    let fixture = TestEngine::new();
+    let warnings = fixture.create(&spec("ipvlan", "n", &["10.30.0.0/24", "fd00:30::/64"], &OPTIONS)).unwrap();
+    assert_eq!(warnings.iter().filter(|warning| warning.contains("no default route on eth0")).count(), 2);
+    attach(&fixture, 1);
+    assert_eq!(codes(&fixture), [FindingCode::ParentNotConfigured; 2]);
+
+    fixture.kernel().add_physical("wan0");
+    add_default_routes(&fixture, "wan0");
+    assert_eq!(codes(&fixture), [FindingCode::ParentCannotRoute; 2]);
+    fixture.disconnect("n", "c1").unwrap();
+    assert_eq!(codes(&fixture), [FindingCode::ParentNotConfigured; 2]);
+
+    add_default_routes(&fixture, "eth0");
+    assert_eq!(codes(&fixture), []);
 }

@@ -16,6 +16,7 @@ use model::{LinkName, MacAddr, NamespaceId, PortProtocol, VlanId, VlanTag};
 use parking_lot::{Mutex, MutexGuard};
 use plan::egress::HostForwarding;
 use plan::nft::{Observed, SetChange, Table};
+use plan::routed::TableRoute;
 use plan::{Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, SysctlFamily, wireguard};
 
 use crate::flows::Flow;
@@ -198,6 +199,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
         self.alive()?;
         self.inner.host_routes(link)
+    }
+
+    fn routes_of_all_tables(&self) -> Result<Vec<TableRoute>, Error> {
+        self.alive()?;
+        self.inner.routes_of_all_tables()
     }
 
     fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error> {

@@ -11,6 +11,7 @@ use model::dns::DnsListener;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, VlanId, VlanTag};
 use plan::egress::HostForwarding;
 use plan::nft::{Observed, SetChange, Table};
+use plan::routed::TableRoute;
 use plan::{
     Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, Route, SysctlFamily, wireguard,
 };
@@ -238,6 +239,9 @@ pub trait Kernel: Send + Sync {
 
     /// Lists the IPv4 and IPv6 routes in the host's main table, optionally only those through `link`.
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error>;
+
+    /// Lists the unicast routes in all of the host's tables, with one entry for each next hop.
+    fn routes_of_all_tables(&self) -> Result<Vec<TableRoute>, Error>;
 
     /// Lists the routes that [`Kernel::set_exported`] has added to any of the host's tables, also in earlier processes.
     fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error>;

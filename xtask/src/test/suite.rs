@@ -32,7 +32,7 @@ const ARTIFACTS_ENV: &str = "TRUNKLINE_ARTIFACTS";
 
 /// Tests that take a minute or more under emulation. Similar tests run on the host, or with other drivers.
 const SLOW_IN_VM: &str = "test(/^vm::(crash|demo|docker|encryption|engine_faults|examples|multicast|route_export)::/) \
-    | test(/^vm::many_vlans::/) \
+    | test(/^vm::(many_vlans|routed)::/) \
     | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_|overlay_link_|.*_ipv6)|ipvlan::(bandwidth_|names_))/) \
     | test(/^vm::rootless::guard_/)";
 

@@ -57,7 +57,7 @@ fn gateway_fix(route: &Handoff<'_>, gateway: IpAddr) -> String {
     }
 }
 
-fn answers_only_host(leg: &Leg<'_>, container: &Site, gateway: IpAddr) -> bool {
+pub(super) fn answers_only_host(leg: &Leg<'_>, container: &Site, gateway: IpAddr) -> bool {
     ping(leg, &Site::host(&container.host), gateway) == Some(Outcome::Completed)
         && ping(leg, container, gateway) == Some(Outcome::Silent)
 }

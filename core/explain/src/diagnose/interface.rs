@@ -131,7 +131,7 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
 }
 
 /// Returns `top`, followed by the interfaces that it depends on.
-fn stack_below<'a>(leg: &Leg<'a>, top: Interface<'a>) -> Vec<Interface<'a>> {
+pub(super) fn stack_below<'a>(leg: &Leg<'a>, top: Interface<'a>) -> Vec<Interface<'a>> {
     let mut stack = vec![top];
     while stack.len() < MAX_DEPTH
         && let Some(&last) = stack.last()

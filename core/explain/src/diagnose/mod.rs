@@ -12,11 +12,13 @@ mod host;
 pub(crate) mod host_access;
 mod interface;
 mod neighbor;
+mod routed;
 mod routing;
 mod socket;
 mod subnet;
 mod switch;
 mod tunnel;
+mod vlan;
 
 pub(crate) use firewall::{any as firewall_block, counted_on as counted_block};
 pub(crate) use forwarding::intercepted;
@@ -119,7 +121,7 @@ impl Leg<'_> {
         if !arrived && let Some(step) = address::duplicate(self.case, self.round, self.to) {
             return Some(step);
         }
-        if !arrived && let Some(step) = switch::isolated_siblings(self) {
+        if !arrived && let Some(step) = switch::isolated_siblings(self).or_else(|| routed::lost(self)) {
             return Some(step);
         }
         if let Some(step) = neighbor::wrong_mac(self) {

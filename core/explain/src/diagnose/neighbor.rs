@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::MacAddr;
 
-use super::{Leg, bridge, control, firewall, forwarding, host_access, routing, subnet, switch};
+use super::{Leg, bridge, control, firewall, forwarding, host_access, routing, subnet, switch, vlan};
 use crate::inventory::Site;
 use crate::observation::{Class, Route, Space, Traced};
 use crate::query::{Action, Outcome};
@@ -111,7 +111,7 @@ pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
         .or_else(|| switch::own_host(leg, handoff))
         .or_else(|| follow(leg, handoff))
         .or_else(|| switch::filters_macs(leg, next_hop))
-        .or_else(|| switch::blocks_vlan(leg, handoff))
+        .or_else(|| vlan::silent(leg, handoff))
         .or_else(|| subnet::differs_from_parent(leg, handoff));
     if let Some(step) = found {
         return step;

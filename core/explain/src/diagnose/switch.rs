@@ -26,7 +26,7 @@ pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 }
 
 /// Returns the interface of a side's macvlan or ipvlan endpoint, and its parent.
-fn attachment<'a>(leg: &Leg<'a>, side: &Side<'_>) -> Option<(Interface<'a>, Interface<'a>)> {
+pub(super) fn attachment<'a>(leg: &Leg<'a>, side: &Side<'_>) -> Option<(Interface<'a>, Interface<'a>)> {
     let site = side.site.as_ref()?;
     let endpoint = side.endpoint()?;
     let at = leg
@@ -44,7 +44,7 @@ fn on_lan<'a>(leg: &Leg<'a>, at: Interface<'a>) -> Interface<'a> {
 }
 
 /// Returns addresses that probably answer on a link: `first`, the gateways, and the other side's host.
-fn witnesses(leg: &Leg<'_>, host: &Site, first: IpAddr) -> Vec<IpAddr> {
+pub(super) fn witnesses(leg: &Leg<'_>, host: &Site, first: IpAddr) -> Vec<IpAddr> {
     let sides = [leg.from, leg.to];
     let gateways = sides.into_iter().filter_map(Side::endpoint).flat_map(|endpoint| endpoint.gateways.iter().copied());
     let sites = sides.into_iter().filter_map(|side| side.site.as_ref());
@@ -136,41 +136,6 @@ pub(super) fn misaddressed(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let summary = format!("The device {sender} sends packets for {address} to {used}, but that address is at {right}");
     let step = Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, leg.case.place_of(parent), summary);
     Some(step.with_fix(format!("Delete the static or stale ARP or neighbor entry for {address} on that device")))
-}
-
-/// Reports a VLAN in which nothing answers, although its trunk works.
-pub(super) fn blocks_vlan(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    for side in [leg.from, leg.to] {
-        let Some((_, parent)) = attachment(leg, side) else { continue };
-        if let Some(step) = check_vlan(leg, parent, handoff) {
-            return Some(step);
-        }
-    }
-    check_vlan(leg, handoff.at, handoff)
-}
-
-fn check_vlan(leg: &Leg<'_>, vlan: Interface<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
-    let id = vlan.link.vlan?;
-    let trunk = leg.round.lower(vlan)?;
-    let targets = witnesses(leg, vlan.site, handoff.next_hop());
-    let vlan_answers = case.solicit(vlan, &targets)?;
-    if !vlan_answers.is_empty() {
-        return None;
-    }
-
-    let trunk_answers = case.solicit(trunk, &targets)?;
-    let untagged = trunk_answers.first().map(|(witness, _)| format!("{witness} answers untagged frames"));
-    // Without any sign of life, it is as likely that the next hop is down.
-    if untagged.is_none() && leg.to.endpoint().is_none() {
-        return None;
-    }
-
-    let summary = format!("Nothing answers in VLAN {id} on {}", case.name_of(trunk));
-    let step = Step::failed(StepKind::Vlan, Cause::VlanBlocked, case.place_of(vlan), summary)
-        .notes(untagged)
-        .with_fix(format!("Allow VLAN {id} as a tagged VLAN on the switch port, and check the VLAN ID"));
-    Some(step)
 }
 
 /// Reports traffic between a macvlan or ipvlan interface and its own parent, which the kernel does not deliver.

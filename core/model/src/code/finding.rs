@@ -30,8 +30,12 @@ const ATTACHMENT: &[FindingCode] = &[
 ];
 
 /// A container's packets do not get beyond its network.
-const UPLINK: &[FindingCode] =
-    &[FindingCode::GatewayUnreachable, FindingCode::EgressBlocked, FindingCode::UnderlayDown];
+const UPLINK: &[FindingCode] = &[
+    FindingCode::GatewayUnreachable,
+    FindingCode::ParentCannotRoute,
+    FindingCode::EgressBlocked,
+    FindingCode::UnderlayDown,
+];
 
 /// A container's queries do not reach Trunkline's DNS server.
 const DNS_SERVER: &[FindingCode] = &[FindingCode::DnsNotRunning, FindingCode::DnsRedirectBroken];
@@ -60,6 +64,17 @@ finding_codes! {
             "The host has lost its own IPv4 address on the parent interface.",
             "Apply the host's network configuration again. To move the NIC into a bridge, stop the containers first.",
             caused_by: [PARENT, &[Self::GatewayUnreachable, Self::DhcpServerUnreachable]];
+        ParentCannotRoute = "parent_cannot_route",
+            "The containers of an ipvlan L3 network are cut off, because the host lacks an address or a default route \
+             on the parent interface.",
+            "Add both to the host's network configuration, or recreate the network with `--internal`.",
+            caused_by: [PARENT];
+        ParentNotConfigured = "parent_not_configured",
+            "The host lacks an address or a default route on the parent of an ipvlan L3 network, which has no \
+             containers yet or may not need a router.",
+            "Add both to the host's network configuration, unless the containers talk only to each other.",
+            severity: Warning,
+            caused_by: [PARENT];
         MacAddressFiltered = "mac_address_filtered",
             "The gateway responds to the host's MAC address, but not to the MAC addresses of containers.",
             "Allow multiple MAC addresses on the switch port or virtual NIC, or use the ipvlan driver.",
@@ -71,8 +86,8 @@ finding_codes! {
         GatewayUnreachable = "gateway_unreachable",
             "The network's gateway does not respond.",
             "Check the router and the switch port's VLANs. Correct a wrong gateway with `trunkline network update \
-             --gateway`.",
-            caused_by: [PARENT, ATTACHMENT];
+             --gateway`. For ipvlan L3, give the router a route to the subnet.",
+            caused_by: [PARENT, ATTACHMENT, &[Self::ParentCannotRoute]];
         OverlayCoversLan = "overlay_covers_lan",
             "An overlay's subnet overlaps this host's LAN, which its containers therefore cannot reach.",
             "Recreate the network with another subnet.";
@@ -249,7 +264,7 @@ finding_codes! {
         OverlayTrafficLost = "overlay_traffic_lost",
             "Full-size packets do not reach a container on another host, although the tunnel to that host works.",
             "Follow the hint, or run `trunkline explain` for the two containers.",
-            caused_by: [ATTACHMENT, ISOLATION, &[Self::MtuMismatch, Self::StoreUnreachable]];
+            caused_by: [ATTACHMENT, ISOLATION, &[Self::MtuMismatch, Self::StoreUnreachable, Self::StoreAccessDenied]];
         OverlayFilterMissing = "overlay_filter_missing",
             "The packet filters that protect an overlay from spoofing or interception are missing or were modified.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
@@ -389,6 +404,9 @@ finding_codes! {
             "The shared store is unreachable.",
             "Check that etcd or Consul is running and reachable from this host.",
             caused_by: [ISOLATION, &[Self::StoreMemberDown, Self::StoreMemberDamaged, Self::StoreDiskFull]];
+        StoreAccessDenied = "store_access_denied",
+            "The shared store refuses this host's token, password or certificate, or grants it too little.",
+            "Correct the credentials. They must allow writing Trunkline's keys and, in Consul, sessions.";
         InvalidRecord = "invalid_record",
             "A stored record is invalid and was skipped.",
             "Run `trunkline gc` to repair or remove it. Stop any containers that depend on it first.";
@@ -405,7 +423,8 @@ finding_codes! {
         // Unused resources
         UnusedResource = "unused_resource",
             "An interface, address, record or other resource was left behind, and nothing uses it.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
+            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.",
+            caused_by: [&[Self::StoreAccessDenied]];
 
         // Risks
         StoreDiskLow = "store_disk_low",

@@ -19,7 +19,7 @@ use crate::managers::board::test_names;
 use crate::managers::set::Managers;
 use crate::managers::{dns, port_filter, ports, route_export};
 use crate::networks::update::rollout;
-use crate::networks::{bridge_vlan, mistakes};
+use crate::networks::{bridge_vlan, mistakes, uplink};
 use crate::nftables::Owner;
 use crate::reconcile::claim_audit::ClaimSource;
 use crate::reconcile::{claim_audit, intents, repair};
@@ -49,6 +49,9 @@ pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
     for network in &repair::ready_networks(cx) {
         found.extend(mistakes::network_warnings(cx, network));
         found.extend(route_export::check_withdrawn(cx, network));
+        // The host's audit reports a kernel that cannot be read.
+        let lacks = uplink::findings(cx, network).unwrap_or_default();
+        found.extend(lacks.into_iter().filter(|finding| finding.code.is_warning()));
     }
     found.extend(others);
     found.extend(managers.dns.mdns_conflicts(cx));
@@ -155,6 +158,7 @@ fn network_findings(cx: &Context, managers: &Managers, network: &Network) -> Res
     {
         found.push(problem.into_finding(Subject::Network, &network.name));
     }
+    found.extend(uplink::findings(cx, network)?.into_iter().filter(|finding| finding.code.is_fault()));
     found.extend(managers.findings(|manager| manager.check_network(cx, network, &endpoints))?);
     found.extend(table_findings(cx, &Owner::Overlay(network.id.clone()), Subject::Overlay, network.name.as_str()));
 

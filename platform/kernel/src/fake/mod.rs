@@ -27,6 +27,7 @@ use network::{FakeLink, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::egress::HostForwarding;
 use plan::nft::{Observed, SetChange, Table};
+use plan::routed::TableRoute;
 use plan::{
     Hardware, LinkInfo, LinkPlan, LinkTag, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route, SysctlFamily,
 };
@@ -327,6 +328,14 @@ impl Kernel for FakeKernel {
         let mut routes = Vec::new();
         for found in state.host().filter(|found| link.is_none_or(|index| found.info.index == index)) {
             routes.extend(found.all_routes().map(|route| HostRoute { route, link: found.info.index }));
+        }
+        Ok(routes)
+    }
+
+    fn routes_of_all_tables(&self) -> Result<Vec<TableRoute>, Error> {
+        let mut routes = Vec::new();
+        for HostRoute { route, link } in self.host_routes(None)? {
+            routes.push(TableRoute { destination: route.destination, link, via: route.via });
         }
         Ok(routes)
     }

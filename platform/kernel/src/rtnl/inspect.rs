@@ -14,6 +14,7 @@ use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use plan::routed::TableRoute;
 use plan::{LinkInfo, ObservedPort};
 
 pub use super::multicast::entries_for as multicast_entries;
@@ -203,6 +204,16 @@ fn read_route(kind: u16, payload: &[u8]) -> Option<Route> {
     Some(route)
 }
 
+/// Lists the unicast routes that cover `destination`, in all tables.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
+pub fn routes_to(destination: IpAddr) -> io::Result<Vec<TableRoute>> {
+    let mut found = request(routes::dump_all_tables)?;
+    found.retain(|route| route.destination.contains(&destination));
+    Ok(found)
+}
+
 /// Deletes the path MTU that the kernel has cached for an IPv6 destination, in `table` or else in the main table.
 ///
 /// # Errors
@@ -265,6 +276,16 @@ fn read_rule(payload: &[u8], packet: &Packet) -> Option<Rule> {
 pub fn neighbors(address: IpAddr) -> io::Result<Vec<Neighbor>> {
     let table = if address.is_ipv4() { Table::Neighbors4 } else { Table::Neighbors6 };
     entries(table, |entry| entry.address == Some(address))
+}
+
+/// Lists the neighbors whose unicast MAC address the interface with index `link` has learned, IPv4 first.
+///
+/// # Errors
+/// Fails if no netlink socket can be opened, or the kernel rejects the request.
+pub fn neighbors_on(link: u32) -> io::Result<Vec<Neighbor>> {
+    let is_learned =
+        |entry: &Neighbor| entry.link == link && !entry.permanent && entry.mac.is_some_and(|mac| !mac.is_multicast());
+    Ok([entries(Table::Neighbors4, is_learned)?, entries(Table::Neighbors6, is_learned)?].concat())
 }
 
 /// Lists the forwarding entries for `mac`, and a VXLAN device's default entries, whose address is all zeros.

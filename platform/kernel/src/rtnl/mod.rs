@@ -73,6 +73,7 @@ use parking_lot::Mutex;
 use peers::OverlaySockets;
 use plan::egress::HostForwarding;
 use plan::nft::{Observed, SetChange, Table};
+use plan::routed::TableRoute;
 use plan::{Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, SysctlFamily};
 use watch::Watcher;
 
@@ -281,6 +282,12 @@ impl Kernel for Rtnl {
 
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
         self.context.sockets.with(|socket| observe::routes(socket, link))
+    }
+
+    fn routes_of_all_tables(&self) -> Result<Vec<TableRoute>, Error> {
+        self.context
+            .sockets
+            .with(|socket| routes::dump_all_tables(socket).map_err(|error| error.with_op("list routes")))
     }
 
     fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error> {

@@ -12,6 +12,9 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use plan::Route;
+use plan::routed::TableRoute;
+
+use super::socket::{NetlinkError, Socket};
 
 /// A route reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -181,8 +184,24 @@ fn unbound_message(route: &NamespaceRoute) -> RouteMessage {
 /// table.
 pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<Vec<ObservedRoute>> {
     let message = parse(kind, payload)?;
+    if message.header.table == RouteHeader::RT_TABLE_MAIN { next_hops(&message) } else { None }
+}
+
+/// Lists the next hops of the unicast routes in all tables.
+pub(super) fn dump_all_tables(socket: &mut Socket) -> Result<Vec<TableRoute>, NetlinkError> {
+    let request = RouteNetlinkMessage::GetRoute(RouteMessage::default());
+    let dumped = socket.dump(request, |kind, payload| next_hops(&parse(kind, payload)?))?;
+
+    let mut routes = Vec::new();
+    for ObservedRoute { link, route, .. } in dumped.into_iter().flatten() {
+        routes.push(TableRoute { destination: route.destination, link, via: route.via });
+    }
+    Ok(routes)
+}
+
+fn next_hops(message: &RouteMessage) -> Option<Vec<ObservedRoute>> {
     let header = &message.header;
-    if header.kind != RouteType::Unicast || header.table != RouteHeader::RT_TABLE_MAIN {
+    if header.kind != RouteType::Unicast {
         return None;
     }
     let any: IpAddr = match header.address_family {

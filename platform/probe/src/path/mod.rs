@@ -66,8 +66,10 @@ pub fn act_with_dns(namespace: &Namespace, dns: Option<&Namespace>, action: &Act
             Ok(Answer::Echoes { mtu, answered })
         }
         Action::Route { flow, input } => tables::route(flow, *input).map(Answer::Route),
+        Action::RoutesTo(address) => kernel::inspect::routes_to(*address).map(Answer::Routes),
         Action::Rule { flow, table } => tables::rule(flow, *table).map(Answer::Rule),
         Action::Neighbors(address) => tables::neighbors(*address).map(Answer::Entries),
+        Action::NeighborsOn(link) => tables::neighbors_on(*link).map(Answer::Entries),
         Action::Fdb(mac) => tables::fdb(*mac).map(Answer::Entries),
         Action::Solicit { link, targets } => solicit::owners(*link, capped(targets)).map(Answer::Owners),
         Action::SolicitFromSpareMac { link, targets } => {

@@ -68,6 +68,10 @@ pub(crate) fn neighbors(address: IpAddr) -> io::Result<Vec<Entry>> {
     Ok(inspect::neighbors(address)?.into_iter().map(entry).collect())
 }
 
+pub(crate) fn neighbors_on(link: u32) -> io::Result<Vec<Entry>> {
+    Ok(inspect::neighbors_on(link)?.into_iter().take(super::MAX_ITEMS).map(entry).collect())
+}
+
 pub(crate) fn fdb(mac: MacAddr) -> io::Result<Vec<Entry>> {
     Ok(inspect::fdb(mac)?.into_iter().map(entry).collect())
 }

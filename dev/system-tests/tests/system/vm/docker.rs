@@ -162,7 +162,10 @@ fn ipvlan_l3_routes_between_dual_stack_subnets() {
     node.docker("network connect inner t2");
     let address = node.docker("inspect -f {{.NetworkSettings.Networks.inner.IPAddress}} t1");
     node.ping("t2", &address);
-    node.docker("rm -f t1 t2 t3");
+    // Such a network gives no default route, which is not a fault.
+    node.start_container("--net=inner", "t4");
+    node.check();
+    node.docker("rm -f t1 t2 t3 t4");
     node.docker("network rm dualstack inner");
     let mut left = links(&node);
     left.retain(|link| link != "lo");

@@ -274,7 +274,9 @@ fn private_and_vepa_flags_isolate_endpoints() {
 fn l3_has_no_arp_and_no_broadcast() {
     let (_switch, host, other) = lan();
     let fixture = TestHost::start(&host);
-    fixture.create("-d ipvlan -o parent=eth0 -o ipvlan_mode=l3 --subnet 192.168.1.0/24 --subnet 10.1.0.0/24 l3");
+    fixture.create_with_warning(
+        "-d ipvlan -o parent=eth0 -o ipvlan_mode=l3 --subnet 192.168.1.0/24 --subnet 10.1.0.0/24 l3",
+    );
     let one = fixture.attach("l3", "--ip 192.168.1.10");
     let two = fixture.attach("l3", "--ip 10.1.0.10");
     other.add_address("eth0", "192.168.1.1/24").unwrap();
@@ -320,7 +322,12 @@ fn names_resolve_in_all_modes() {
     let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
     let subnets = ["192.168.1.0/24", "fd00:1::/64"];
     for (mode, subnet) in ["l2", "l3", "l3s"].into_iter().flat_map(|mode| subnets.map(|subnet| (mode, subnet))) {
-        fixture.create(&format!("-d ipvlan -o parent=eth0 -o ipvlan_mode={mode} -o dns=true --subnet {subnet} n"));
+        let flags = format!("-d ipvlan -o parent=eth0 -o ipvlan_mode={mode} -o dns=true --subnet {subnet} n");
+        if mode == "l2" {
+            fixture.create(&flags);
+        } else {
+            assert!(fixture.create_with_warning(&flags).contains("no default route on eth0"));
+        }
         for name in ["a", "b"] {
             fixture.ok(&format!("run -d --net n --name {name} sleep 3600"));
         }

@@ -16,6 +16,7 @@ mod policy;
 mod policy_ipvlan;
 mod rootless;
 mod route_export;
+mod routed;
 mod setup;
 mod stacked_parents;
 mod trunk;

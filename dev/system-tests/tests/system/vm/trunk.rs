@@ -368,7 +368,8 @@ fn check_reports_only_the_vlan_that_the_switch_filters() {
     host.plug(&switch, "eth0", &Port::trunk([20]).native(10)).unwrap();
     host.add_address("eth0", "10.0.10.5/24").unwrap();
     host.add_route("0.0.0.0/0", "10.0.10.1").unwrap();
-    let _routers = [10, 20, 30].map(|vlan| access(&switch, vlan, &format!("10.0.{vlan}.1/24")));
+    let routers = [10, 20, 30].map(|vlan| access(&switch, vlan, &format!("10.0.{vlan}.1/24")));
+    routers[0].add_route("10.1.0.0/24", "10.0.10.5").unwrap();
     let fixture = TestHost::start(&host);
     fixture.create("-d ipvlan -o parent=eth0 -o ipvlan_mode=l3 --subnet 10.1.0.0/24 routed");
     fixture.create("-d ipvlan -o parent=eth0.20 --subnet 10.0.20.0/24 --gateway 10.0.20.1 allowed");

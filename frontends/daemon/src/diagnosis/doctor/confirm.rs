@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::{Culprit, Fault, Outcome};
 use explain::observation::Route;
-use explain::{Cause, Direction, Family, Report, Request, Status, Step};
+use explain::{Cause, Direction, Family, Report, Request, Status, Step, StepKind};
 use model::dns::LAN_IPV4;
 use model::view::Finding;
 use model::{FindingCode, Subject};
@@ -191,8 +191,10 @@ impl Container<'_> {
         let Some(step) = step else { return fault };
         let finding = &mut fault.finding;
         match step.cause {
-            // The diagnosis only repeats the symptom.
-            Some(Cause::NeighborUnreachable | Cause::GatewayUnreachable) if failure.probe == Probe::Arp => {
+            // The diagnosis only repeats the symptom, unless it has cleared the VLAN.
+            Some(Cause::NeighborUnreachable | Cause::GatewayUnreachable)
+                if failure.probe == Probe::Arp && step.kind != StepKind::Vlan =>
+            {
                 return fault;
             }
             Some(Cause::SwitchDropsMac | Cause::MacConflict) => finding.code = FindingCode::MacAddressFiltered,

@@ -1,7 +1,7 @@
 //! Runs the lookups and probes of `explain` on this host, without watching where the packets go.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::time::Duration;
 
 use explain::observation::{Flow, Link, Route};
@@ -105,6 +105,17 @@ impl<'a> Sender<'a> {
     /// Returns whether `to` responds to a ping, or else to TCP.
     pub(super) fn reaches(self, to: IpAddr) -> bool {
         self.pings(to, WAIT) || self.gets_tcp_response(to)
+    }
+
+    /// Works like [`Self::reaches`], but `to` can also be a link-local IPv6 address on the interface `link`. That one
+    /// is pinged from `source`, which defaults to the sender's own link-local address.
+    pub(super) fn reaches_on(self, link: u32, source: Option<IpAddr>, to: IpAddr) -> bool {
+        let scoped = match to {
+            IpAddr::V6(address) if address.is_unicast_link_local() => SocketAddrV6::new(address, 0, 0, link),
+            _ => return self.reaches(to),
+        };
+        let flow = Flow { source, ..flow(Protocol::Icmp, scoped.into()) };
+        self.act(&Action::Probe { flow, wait_ms: WAIT.as_millis() as u32 }) == Some(Answer::Outcome(Outcome::Completed))
     }
 
     /// Returns whether the sender cannot even reach itself, which nothing outside its namespace can cause.

@@ -63,12 +63,14 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
         return Outcome::Confirmed(Fault::of(Culprit::Machine(gateway), finding));
     }
     if !is_expected {
-        return Outcome::Skipped(format!("{gateway} is silent, but the LAN may have no router"));
+        let reason = format!("{gateway} is silent, but the LAN may have no router");
+        let is_relied_on = is_default && !container.round.diagnosis().rests_on_dummy(&container.network.parent);
+        return if is_relied_on { Outcome::Unknown(reason) } else { Outcome::Skipped(reason) };
     }
 
     let message = format!(
-        "gateway {gateway} does not respond to {} on {}; hint: check the router and the VLANs of the switch port, or \
-         recreate the network with --internal if its LAN has no router",
+        "gateway {gateway} does not respond to {} on {}; hint: check that the router is running and has this address, \
+         then the VLANs of the switch port, or recreate the network with --internal if its LAN has no router",
         sender.name(),
         container.network.parent
     );
@@ -128,6 +130,9 @@ fn ignores_host(container: &Container<'_>, gateway: IpAddr) -> bool {
 fn should_exist(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> bool {
     if container.has_responded(TEST.name, gateway) {
         return true;
+    }
+    if container.round.diagnosis().rests_on_dummy(&container.network.parent) {
+        return false;
     }
 
     let is_leased = container.endpoint.lease.is_some() && gateway.is_ipv4();

@@ -11,6 +11,7 @@ mod exposed;
 mod gateway;
 mod gateway_traffic;
 mod host_access;
+mod idle_networks;
 mod leases;
 mod mdns;
 mod members;
@@ -20,6 +21,7 @@ mod parent_address;
 mod project_names;
 mod records;
 mod risks;
+mod routed;
 mod routes;
 mod service;
 mod switch;
@@ -54,7 +56,7 @@ pub(super) const STAGES: [Stage; 6] = [
         2,
         &[&switch::TEST, &routes::TEST, &tunnel::TEST, &leases::TEST, &dns_monitor::TEST, &docker_networks::TEST],
     ),
-    Stage::by(2, &[&gateway::TEST, &underlay::TEST]),
+    Stage::by(2, &[&gateway::TEST, &routed::TEST, &idle_networks::TEST, &underlay::TEST]),
     Stage::by(
         5,
         &[&gateway_traffic::TEST, &host_access::TEST, &egress::TEST, &overlay::TEST, &own_name::TEST, &mdns::TEST],

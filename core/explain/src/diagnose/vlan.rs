@@ -1,0 +1,129 @@
+//! A silent next hop in a VLAN. One silent address says nothing about the switch, so other devices are asked too.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use model::{MacAddr, Subnet};
+
+use super::{Leg, subnet, switch};
+use crate::query::Action;
+use crate::round::Interface;
+use crate::trail::Handoff;
+use crate::{Cause, Step, StepKind, step};
+
+/// The most addresses that are asked in addition to the path's own gateways and hosts.
+const MAX_NEIGHBORS: usize = 8;
+
+/// Examines the VLANs on the path to a next hop that does not answer.
+pub(super) fn silent(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    for side in [leg.from, leg.to] {
+        let Some((member, parent)) = switch::attachment(leg, side) else { continue };
+        // A container on a routed network cannot send ARP.
+        let member = if member.link.no_arp { parent } else { member };
+        if let Some(step) = examine(leg, member, parent, handoff) {
+            return Some(step);
+        }
+    }
+    examine(leg, handoff.at, handoff.at, handoff)
+}
+
+/// Examines the VLAN interface `vlan`. `member` has the path's address in that VLAN, and may be the same interface.
+fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    let case = leg.case;
+    let id = vlan.link.vlan?;
+    let trunk = leg.round.lower(vlan)?;
+    let next_hop = handoff.next_hop();
+    let mut targets = switch::witnesses(leg, vlan.site, next_hop);
+    let neighbors = likely_neighbors(leg, member, vlan, &targets);
+    targets.extend(&neighbors);
+
+    let mut answers = case.solicit(vlan, &targets)?;
+    if answers.is_empty() {
+        // Some devices ignore the requests of an interface that has no address. Unlike the parent, however, a
+        // container also gets answers from its siblings and from the network's DNS server.
+        answers = case.solicit(member, &targets)?;
+        answers.retain(|(address, mac)| is_in_subnet(member, *address) && !is_on_host(leg, vlan, *mac));
+    }
+    if !answers.is_empty() {
+        let answered: Vec<IpAddr> = answers.iter().map(|(address, _)| *address).collect();
+        return if member.is(handoff.at) { silent_gateway(leg, handoff, id, &answered) } else { None };
+    }
+
+    let trunk_answers = case.solicit(trunk, &targets)?;
+    let untagged = trunk_answers.first().map(|(witness, _)| format!("{witness} answers untagged frames"));
+    // Without any sign of life, it is as likely that the next hop is down.
+    if untagged.is_none() && leg.to.endpoint().is_none() {
+        return None;
+    }
+
+    targets.retain(|target| *target == next_hop || neighbors.contains(target) || is_in_subnet(member, *target));
+    let summary = format!("No answer from {} in VLAN {id} on {}", step::list(targets), case.name_of(trunk));
+    let fix = format!(
+        "Check that {next_hop} is the right address, and is running. If so, check the VLAN ID, and allow VLAN {id} as \
+         a tagged VLAN on the switch port"
+    );
+    Some(Step::failed(StepKind::Vlan, Cause::VlanBlocked, case.place_of(vlan), summary).notes(untagged).with_fix(fix))
+}
+
+/// Reports a gateway that is not among the addresses that have `answered` in VLAN `id`.
+fn silent_gateway(leg: &Leg<'_>, handoff: &Handoff<'_>, id: u16, answered: &[IpAddr]) -> Option<Step> {
+    let gateway = handoff.gateway.filter(|gateway| !answered.contains(gateway))?;
+    let in_subnet = answered.iter().find(|address| is_in_subnet(handoff.at, **address));
+    if in_subnet.is_none()
+        && let Some(step) = subnet::differs_from_parent(leg, handoff)
+    {
+        return Some(step);
+    }
+
+    let witness = in_subnet.or(answered.first())?;
+    let setting = if handoff.at.site.space.is_container() { "the network's gateway" } else { "the host's route" };
+    let fix = match in_subnet {
+        Some(_) => format!("If the router is {witness}, correct {setting}. Otherwise check that {gateway} is running"),
+        None => format!("Check that the router is running, and that it has the address {gateway} in VLAN {id}"),
+    };
+    let summary = format!("VLAN {id} works, because {witness} answers, but gateway {gateway} does not");
+    Some(Step::failed(StepKind::Vlan, Cause::GatewayUnreachable, leg.case.place_of(handoff.at), summary).with_fix(fix))
+}
+
+/// Returns addresses besides `known` that may be in the VLAN: where routers usually are, the gateways of its other
+/// networks, and the devices that the container or the host has talked to.
+fn likely_neighbors(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, known: &[IpAddr]) -> Vec<IpAddr> {
+    let mut candidates = Vec::new();
+    for at in [member, vlan] {
+        for prefix in at.link.addresses.iter().filter(|own| !plan::is_link_local(own)).map(IpNet::trunc) {
+            candidates.extend(Subnet::bare(prefix).presumed_router());
+            if prefix.addr().is_ipv4() {
+                candidates.extend(prefix.hosts().next_back());
+            }
+        }
+        let entries = leg.case.entries(at.site, Action::NeighborsOn(at.link.index)).unwrap_or_default();
+        let remote = entries.iter().filter(|entry| entry.mac.is_some_and(|mac| !is_on_host(leg, vlan, mac)));
+        candidates.extend(remote.filter_map(|entry| entry.address));
+    }
+    for network in leg.case.inventory.networks.iter().filter(|network| network.parent == vlan.link.name) {
+        if !network.settings.driver.is_routed() {
+            candidates.extend(network.subnets.iter().filter_map(|used| used.subnet.gateway));
+        }
+    }
+
+    let mut neighbors = Vec::new();
+    for address in candidates {
+        let is_own = member.has(address) || vlan.has(address);
+        if !is_own && !known.contains(&address) && !neighbors.contains(&address) {
+            neighbors.push(address);
+        }
+    }
+    neighbors.truncate(MAX_NEIGHBORS);
+    neighbors
+}
+
+/// Returns whether `mac` is on the same host as `vlan`, so that its answers never pass the switch.
+fn is_on_host(leg: &Leg<'_>, vlan: Interface<'_>, mac: MacAddr) -> bool {
+    let host = &vlan.site.host;
+    leg.round.interfaces().any(|at| at.site.host == *host && at.link.mac == Some(mac))
+        || leg.case.inventory.endpoints().any(|other| other.host == *host && other.link_mac.or(other.mac) == Some(mac))
+}
+
+fn is_in_subnet(at: Interface<'_>, address: IpAddr) -> bool {
+    at.link.addresses.iter().any(|own| !plan::is_link_local(own) && own.contains(&address))
+}
