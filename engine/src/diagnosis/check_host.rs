@@ -21,6 +21,15 @@ pub(super) fn check_writable(cx: &Context) -> Option<Finding> {
     Some(Finding::new(FindingCode::StoreUnwritable, Subject::Store, health.endpoint, problem))
 }
 
+/// Reports a store that responds, but has refused a write, unless the audit has `found` an outage already.
+pub(super) fn check_refusal(cx: &Context, found: &[Finding]) -> Option<Finding> {
+    let outages = [FindingCode::StoreAccessDenied, FindingCode::StoreUnreachable];
+    if found.iter().any(|finding| outages.contains(&finding.code)) {
+        return None;
+    }
+    Some(cx.records.refusal()?.finding(&cx.config.store_name, ""))
+}
+
 /// Queries the store's servers. A full store starts an outage, which the other checks report.
 pub(super) fn check_space(cx: &Context) -> Option<Finding> {
     match has_long_history(cx) {

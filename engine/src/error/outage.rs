@@ -44,9 +44,15 @@ impl Outage {
         }
     }
 
+    /// Returns whether the store responds, but refuses this host's credentials.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.cause == Cause::Unreachable && store::is_refusal(&self.reason)
+    }
+
     /// Returns the words that complete "the store is".
     pub(crate) fn state(&self) -> &'static str {
         match self.cause {
+            Cause::Unreachable if self.is_refusal() => "refusing this host's credentials",
             Cause::Unreachable => "unreachable",
             Cause::Full => "full",
             Cause::Recovering => "recovering from a restore",
@@ -56,6 +62,10 @@ impl Outage {
 
     pub(crate) fn hint(&self) -> &'static str {
         match self.cause {
+            Cause::Unreachable if self.is_refusal() => {
+                "check this host's token, password or certificate, which must allow writing Trunkline's keys and, in \
+                 Consul, sessions"
+            }
             Cause::Unreachable => "try again when the store is available",
             Cause::Full => {
                 "find etcd's revision with `etcdctl endpoint status -w fields`, run `etcdctl compact --physical \
@@ -88,6 +98,7 @@ impl Outage {
     /// Builds the finding for the store called `store`. `consequence` follows the state, and may be empty.
     pub(crate) fn finding(&self, store: &str, consequence: &str) -> Finding {
         let code = match self.cause {
+            Cause::Unreachable if self.is_refusal() => FindingCode::StoreAccessDenied,
             Cause::Unreachable => FindingCode::StoreUnreachable,
             Cause::Full => FindingCode::StoreFull,
             Cause::Recovering => FindingCode::StoreRecovering,
@@ -95,7 +106,7 @@ impl Outage {
         };
 
         let problem = format!("store is {}{consequence}: {self}", self.state());
-        let message = if self.cause != Cause::Unreachable {
+        let message = if self.cause != Cause::Unreachable || self.is_refusal() {
             format!("{problem}; hint: {}", self.hint())
         } else if self.suggests_wrong_clock() {
             format!("{problem}; hint: check the clocks of this host and of the store's hosts")

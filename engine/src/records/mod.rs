@@ -57,6 +57,11 @@ pub(crate) trait Records: Send + Sync {
     /// Makes sure that the store is listed again after `outage`, even if no operation fails during it.
     fn report_outage(&self, _outage: Outage) {}
 
+    /// Returns why the store refused this host's credentials, unless it has accepted the host's registration since.
+    fn refusal(&self) -> Option<Outage> {
+        None
+    }
+
     /// Starts an outage if `error` means that the store cannot be used.
     fn report_failure(&self, _error: &store::Error) {}
 

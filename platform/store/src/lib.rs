@@ -68,6 +68,7 @@ pub use crate::lease::LeaseId;
 pub use crate::open::{DEFAULT_PREFIX, DEFAULT_TIMEOUT, Options, open};
 pub use crate::pending::{Pending, Responder};
 pub use crate::redb::{Redb, Selection, Snapshots, damaged_files, open_or_recover};
+pub use crate::remote::refusal::is_refusal;
 pub use crate::store::{Capabilities, Health, Maintenance, Store};
 pub use crate::txn::{Change, Commit, Condition, Entry, MAX_BYTES, MAX_KEY, MAX_OPERATIONS, Txn};
 pub use crate::watch::{Batch, Event, EventKind, Feed, Scope, Watch};

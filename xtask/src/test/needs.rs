@@ -106,6 +106,7 @@ const USERS: &[(Need, &[&str])] = &[
             "overlay_document::consul_",
             "platforms::nomad::",
             "store_disasters::consul_",
+            "store_login::consul_",
         ],
     ),
     (

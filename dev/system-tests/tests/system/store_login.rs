@@ -1,13 +1,16 @@
-//! Tests of etcd access with TLS, client certificates and password authentication.
+//! Tests of store access with TLS, client certificates, passwords and tokens.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use testkit::{Certificate, EtcdOptions, EtcdServer, Host, TestCa, TestDaemon, until};
+use testkit::{
+    Certificate, ConsulOptions, ConsulServer, EtcdOptions, EtcdServer, Host, StoreServer, TestCa, TestDaemon, until,
+};
 
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::host::unwrapped;
+use crate::fixtures::{advice, views};
 
 const STORE: &str = "etcds://192.168.56.5:2379";
 
@@ -123,5 +126,82 @@ fn etcd_access_requires_valid_certificates_and_password() {
         assert!(status.contains(&reason.to_lowercase()), "{reason}:\n{status}");
         let output = daemon.cli("network create -d overlay more".split(' ')).unwrap();
         assert_eq!((output.code(), output.messages().len()), (Some(1), 1), "{output}");
+    }
+}
+
+/// Waits for a refusal, and asserts that it is then the only problem in every check.
+fn assert_always_refused(daemon: &TestDaemon<'_>) {
+    until!(views::of_status(daemon).contains("store_access_denied"));
+    for _ in 0..10 {
+        let findings = advice::findings(daemon);
+        assert_eq!(findings.len(), 1, "{findings:?}");
+        assert_eq!(findings[0]["code"], "store_access_denied", "{findings:?}");
+    }
+}
+
+#[test]
+fn etcd_refusal_is_reported_until_the_credentials_work() {
+    let underlay = Underlay::new(1);
+    // On a busy machine, checking a password at the default cost takes longer than the daemon waits.
+    let options = EtcdOptions { arguments: vec!["--bcrypt-cost=4".into()], ..EtcdOptions::default() };
+    let etcd = EtcdServer::start_with(underlay.site(0), options).unwrap();
+    let etcdctl = |line: &str| etcd.ctl(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    for line in AUTH_SETUP {
+        etcdctl(line);
+    }
+    let grant =
+        |right| etcdctl(&format!("--user=root:rootpw role grant-permission ours --prefix {right} trunkline/v1/"));
+
+    let store = etcd.url();
+    let anonymous = ["--store", &store, "--advertise", "eth0"];
+    assert_always_refused(&TestDaemon::start_with(&underlay.hosts[0], &anonymous).unwrap());
+
+    let secrets = tempfile::tempdir().unwrap();
+    let password = secret(secrets.path(), "password", "guess");
+    let login = ["--store-user", "tl", "--store-password-file", text(&password)];
+    let daemon = TestDaemon::start_with(&underlay.hosts[0], &[anonymous, login].concat()).unwrap();
+    assert_always_refused(&daemon);
+    secret(secrets.path(), "password", "right");
+    until!(daemon.cli(["check"]).unwrap().success());
+
+    // Reads and the renewals of the lease still succeed.
+    grant("read");
+    assert!(!daemon.cli("network create -d overlay net".split(' ')).unwrap().success());
+    assert_always_refused(&daemon);
+    grant("readwrite");
+    until!(daemon.cli(["check"]).unwrap().success());
+}
+
+#[test]
+fn consul_refusal_is_reported_until_the_token_has_the_policy_of_the_guide() {
+    const ADMIN: &str = "5a7bf2a0-55b3-4f0f-a0f4-5f5df3a2fd52";
+    const TOKEN: &str = "11111111-55b3-4f0f-a0f4-5f5df3a2fd52";
+    let guide = include_str!("../../../../docs/operations/security.md");
+    let (_, rest) = guide.split_once("```hcl\n").unwrap();
+    let (policy, _) = rest.split_once("```").unwrap();
+    let (keys, sessions) = policy.split_once('\n').unwrap();
+
+    let underlay = Underlay::new(1);
+    let options = ConsulOptions { token: Some(ADMIN.to_owned()), ..ConsulOptions::default() };
+    let consul = ConsulServer::start_with(underlay.site(0), options).unwrap();
+    let set_policy = |verb, rules: &str| consul.ctl(&["acl", "policy", verb, "-name=hosts", "-rules", rules]);
+    until!(set_policy("create", keys).is_ok());
+    consul.ctl(&["acl", "token", "create", "-policy-name=hosts", "-secret", TOKEN]).unwrap();
+
+    let secrets = tempfile::tempdir().unwrap();
+    let token = secret(secrets.path(), "token", TOKEN);
+    let arguments = ["--store", &consul.url(), "--advertise", "eth0", "--store-token-file", text(&token)];
+    let daemon = TestDaemon::start_with(&underlay.hosts[0], &arguments).unwrap();
+    assert_always_refused(&daemon);
+    set_policy("update", policy).unwrap();
+    until!(daemon.cli(["check"]).unwrap().success());
+
+    let read_only = format!("{}\n{sessions}", keys.replace("write", "read"));
+    for rules in [read_only.as_str(), sessions] {
+        set_policy("update", rules).unwrap();
+        assert!(!daemon.cli("network create -d overlay net".split(' ')).unwrap().success());
+        assert_always_refused(&daemon);
+        set_policy("update", policy).unwrap();
+        until!(daemon.cli(["check"]).unwrap().success());
     }
 }

@@ -9,6 +9,7 @@ use crate::cluster::hosts::clone_detection;
 use crate::cluster::records::ClusterRecords;
 use crate::context::Context;
 use crate::context::this_host::HostAddress;
+use crate::error::outage::Outage;
 use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
 use crate::reconcile::repair;
@@ -32,7 +33,7 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
         }
 
         if Instant::now() >= next {
-            match renew(cx, lease) {
+            match renew(cx, cluster, lease) {
                 Ok(renewed) => {
                     detect_clone(cx);
                     lease = Some(renewed);
@@ -40,7 +41,7 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
                     next = Instant::now() + cx.config.lease_ttl / 3;
                 }
                 Err(error) => {
-                    cx.records.report_failure(&error);
+                    report_failure(cx, cluster, &error);
                     if !warned {
                         tracing::warn!(%error, "failed to register this host in the store; will retry");
                         warned = true;
@@ -62,13 +63,30 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
 }
 
 /// Renews the registration under `lease`, or registers this host if there is none.
-fn renew(cx: &Context, lease: Option<LeaseId>) -> Result<LeaseId, store::Error> {
-    let Some(lease) = lease else { return register(cx) };
-    cx.store.keep_alive(lease)?;
-    if is_record_outdated(cx) {
-        put_this_host(cx, lease)?;
-    }
+fn renew(cx: &Context, cluster: &ClusterRecords, lease: Option<LeaseId>) -> Result<LeaseId, store::Error> {
+    let lease = match lease {
+        None => cx.store.grant(cx.config.lease_ttl)?,
+        Some(lease) => {
+            cx.store.keep_alive(lease)?;
+            // After a refusal, only a write shows whether the credentials have been corrected.
+            if !is_record_outdated(cx) && cx.records.refusal().is_none() {
+                return Ok(lease);
+            }
+            lease
+        }
+    };
+
+    put_this_host(cx, lease)?;
+    *cluster.reachability.refusal.lock() = None;
     Ok(lease)
+}
+
+/// Reports a failed renewal. A refusal starts no outage, which the next read would end and the next renewal restart.
+fn report_failure(cx: &Context, cluster: &ClusterRecords, error: &store::Error) {
+    match Outage::of(error) {
+        Some(outage) if outage.is_refusal() => *cluster.reachability.refusal.lock() = Some(outage),
+        _ => cx.records.report_failure(error),
+    }
 }
 
 /// Notes another daemon that has replaced this host's registration. A clone that starts during a store outage cannot
@@ -80,12 +98,6 @@ fn detect_clone(cx: &Context) {
     // The registry may still have this host's registration from before a reboot.
     let clone = if is_suspect { clone_detection::registered_elsewhere(&*cx.store, id, here) } else { None };
     cx.registry.lock().twin = clone.map(|(host, _)| host);
-}
-
-fn register(cx: &Context) -> Result<LeaseId, store::Error> {
-    let lease = cx.store.grant(cx.config.lease_ttl)?;
-    put_this_host(cx, lease)?;
-    Ok(lease)
 }
 
 /// Writes this host's record under `lease`, plus a permanent copy. Does not renew the lease.

@@ -34,6 +34,9 @@ pub(crate) struct Reachability {
     state: Mutex<ConnectionState>,
     /// The handle for adding prefixes to the active watch, if there is one.
     scope: Mutex<Option<Arc<dyn Scope>>>,
+    /// The latest refusal of this host's credentials. A read can succeed although writes are refused, so it stays until
+    /// this host has written its registration again.
+    pub(crate) refusal: Mutex<Option<Outage>>,
     /// Whether the store must be listed again, for example because it may have been replaced.
     pub(crate) relist: AtomicBool,
     /// Whether this host must register again.
@@ -52,6 +55,7 @@ impl Reachability {
                 awaiting_first_contact: true,
             }),
             scope: Mutex::default(),
+            refusal: Mutex::default(),
             relist: AtomicBool::new(false),
             unregistered: AtomicBool::new(false),
             load_failures: AtomicU32::new(0),
@@ -103,6 +107,10 @@ impl Reachability {
     /// Marks the store as unusable. Keeps a current cause other than [`Cause::Unreachable`] unless `overrule` is set.
     /// Calls `notify` under the lock if the cause changes.
     pub(crate) fn mark_unreachable(&self, outage: Outage, overrule: bool, notify: impl FnOnce(&Outage)) {
+        if outage.is_refusal() {
+            *self.refusal.lock() = Some(outage.clone());
+        }
+
         let mut state = self.state.lock();
         if let ConnectionState::Unreachable { outage: current, .. } = &mut *state {
             if !overrule && current.cause != Cause::Unreachable {

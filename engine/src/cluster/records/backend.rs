@@ -61,6 +61,10 @@ impl Records for ClusterRecords {
         detection::start_outage(self, outage);
     }
 
+    fn refusal(&self) -> Option<Outage> {
+        self.reachability.refusal.lock().clone()
+    }
+
     fn report_failure(&self, error: &store::Error) {
         detection::store_failed(self, error);
     }

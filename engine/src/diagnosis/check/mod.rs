@@ -105,6 +105,7 @@ fn host_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Erro
     found.extend(table_findings(cx, &Owner::Host, Subject::Host, cx.this_host.name.as_str()));
     found.extend(managers.findings(|manager| manager.check(cx))?);
     found.extend(claim_audit::check_claims(cx, managers, ClaimSource::Watch)?);
+    found.extend(check_host::check_refusal(cx, &found));
     found.extend(managers.dns.check_server(cx));
     found.extend(unknown_links(cx)?);
     found.extend(orphans::check_unknown_links(cx));

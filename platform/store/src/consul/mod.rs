@@ -21,7 +21,7 @@ use watch::{ListCache, WatchCursor};
 use crate::prefix::{INTERNAL_MARKER, Prefix};
 use crate::remote::credential::Credential;
 use crate::remote::net::Tls;
-use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender};
+use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender, refusal};
 use crate::{Capabilities, Commit, Condition, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn};
 
 /// Limit on commit attempts. A rejected transaction is retried if its failed condition holds when the key is read back.
@@ -193,6 +193,7 @@ impl Protocol for Consul {
             let condition = match encoded.rejection(&done) {
                 Rejection::Fenced => return Ok(Outcome::Fenced),
                 Rejection::NoLease(lease) => return Err(RequestError::Final(Error::NoLease { lease })),
+                Rejection::Denied(reason) => return Err(refusal::refused(&reason)),
                 Rejection::Other(reason) => return Err(RequestError::Denied(reason)),
                 Rejection::Condition(i) => txn.conditions.get(i),
             };
@@ -249,12 +250,13 @@ fn into_retryable(error: RequestError) -> RequestError {
 fn request_error(response: &Response) -> RequestError {
     let text = response.text();
     match response.status {
+        401 | 403 => refusal::refused(&text),
         400..=428 => RequestError::Denied(text),
         // A rate-limited or leaderless server has not forwarded the request, so a retry is safe.
         429 => RequestError::Retryable(text),
         500 if text.contains("No cluster leader") => RequestError::Retryable(text),
         // Consul 1.8 returns HTTP 500 for an unknown token.
-        500 if text.contains("ACL not found") || text.contains("Permission denied") => RequestError::Denied(text),
+        500 if text.contains("ACL not found") || text.contains("Permission denied") => refusal::refused(&text),
         _ => RequestError::Lost(text),
     }
 }

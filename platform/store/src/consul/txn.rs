@@ -35,6 +35,8 @@ pub(super) enum Rejection {
     /// The condition at this index of `Txn::conditions` does not hold.
     Condition(usize),
     NoLease(LeaseId),
+    /// The token lacks a permission.
+    Denied(String),
     Other(String),
 }
 
@@ -123,6 +125,7 @@ impl Encoded {
             return Rejection::Other("transaction rejected with no error message".to_owned());
         };
         match self.purposes.get(first.op_index) {
+            _ if first.what.contains("Permission denied") => Rejection::Denied(first.what.clone()),
             Some(Purpose::Fence) => Rejection::Fenced,
             Some(Purpose::Condition(i)) => Rejection::Condition(*i),
             Some(Purpose::Change(Some(lease))) if first.what.contains("invalid session") => Rejection::NoLease(*lease),

@@ -21,7 +21,7 @@ use messages::{
 use crate::prefix::{INTERNAL_MARKER, Prefix};
 use crate::remote::credential::Credential;
 use crate::remote::net::Tls;
-use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender};
+use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender, refusal};
 use crate::{Capabilities, Change, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn, prefix};
 
 /// Maximum number of entries per page of a list.
@@ -344,8 +344,13 @@ fn request_error(failure: Failure) -> RequestError {
         }
         RESOURCE_EXHAUSTED if reason.contains("too many requests") => RequestError::Retryable(reason),
         RESOURCE_EXHAUSTED if reason.contains("database space exceeded") => RequestError::Final(Error::Full { reason }),
-        INVALID_ARGUMENT | PERMISSION_DENIED | RESOURCE_EXHAUSTED | FAILED_PRECONDITION | OUT_OF_RANGE
-        | UNIMPLEMENTED => RequestError::Denied(reason),
+        PERMISSION_DENIED => refusal::refused(&reason),
+        INVALID_ARGUMENT if reason.contains("authentication failed") || reason.contains("user name is empty") => {
+            refusal::refused(&reason)
+        }
+        INVALID_ARGUMENT | RESOURCE_EXHAUSTED | FAILED_PRECONDITION | OUT_OF_RANGE | UNIMPLEMENTED => {
+            RequestError::Denied(reason)
+        }
         _ => RequestError::Lost(reason),
     }
 }

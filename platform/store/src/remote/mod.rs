@@ -11,6 +11,7 @@ pub(crate) mod net;
 mod pace;
 mod pool;
 mod queue;
+pub(crate) mod refusal;
 mod revision;
 
 use std::fmt;

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::pace::Pace;
-use super::{Protocol, RequestError};
+use super::{Protocol, RequestError, refusal};
 use crate::{Endpoint, Health, backoff};
 
 /// Interval between health checks of the connected server.
@@ -144,6 +144,9 @@ impl<P: Protocol> Pool<P> {
             match attempt {
                 Ok((endpoint, Ok(conn))) => return Ok(Member { conn, endpoint, failed: watch::Sender::new(None) }),
                 Ok((endpoint, Err(error))) => {
+                    // A managed cluster issues its own certificates, so a rejection there has other causes.
+                    let is_external = self.protocol.servers().is_none();
+                    let error = if is_external { refusal::of_certificate(error) } else { error };
                     all_denied &= matches!(error, RequestError::Denied(_));
                     reasons.push(format!("{endpoint}: {}", error.reason()));
                 }
