@@ -67,7 +67,13 @@ fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &
 
 /// Reports a gateway that is not among the addresses that have `answered` in VLAN `id`.
 fn silent_gateway(leg: &Leg<'_>, handoff: &Handoff<'_>, id: u16, answered: &[IpAddr]) -> Option<Step> {
-    let gateway = handoff.gateway.filter(|gateway| !answered.contains(gateway))?;
+    let gateway = handoff.next_hop();
+    // `check` sends its probe to the gateway itself, so the route has no next hop.
+    let is_gateway = handoff.gateway.is_some() || leg.from.endpoints.iter().any(|own| own.gateways.contains(&gateway));
+    if !is_gateway || answered.contains(&gateway) {
+        return None;
+    }
+
     let in_subnet = answered.iter().find(|address| is_in_subnet(handoff.at, **address));
     if in_subnet.is_none()
         && let Some(step) = subnet::differs_from_parent(leg, handoff)
