@@ -178,6 +178,9 @@ pub struct Endpoint {
     /// The container's port to which port 80 or 443 leads.
     #[serde(default)]
     pub web_port: Option<WebPort>,
+    /// Whether it is the address of an exposed service whose container has stopped or been removed.
+    #[serde(default)]
+    pub stopped: bool,
     /// Network ID.
     pub network: NetworkId,
     /// Host ID.

@@ -79,6 +79,7 @@ pub(crate) fn endpoint(view: &EndpointView) -> Endpoint {
         mdns_names: view.mdns_names.clone(),
         urls: Vec::new(),
         web_port: view.web_port,
+        stopped: false,
         network: view.network_id.clone(),
         host: view.host.clone(),
         runtime: view.runtime(),

@@ -54,6 +54,7 @@ fn endpoint(id: u8, name: &str, host: u8) -> Endpoint {
         mdns_names: vec![],
         urls: vec![],
         web_port: None,
+        stopped: false,
         network: NetworkId::from_entropy([1; 32]),
         host: host_id(host),
         runtime: None,

@@ -116,6 +116,8 @@ export interface Endpoint {
   mdns_names: string[];
   /** The URLs of the mapped ports that are usually a web server's. */
   urls: string[];
+  /** Whether it is the address of an exposed service whose container has stopped or been removed. */
+  stopped: boolean;
   network: string;
   host: string;
   runtime: "docker" | "podman" | "cni" | null;

@@ -103,7 +103,7 @@ function endpointItem(data: Endpoint, host: HostItem, network: NetworkItem, serv
   const { id, findings } = data;
   const name = service ? serviceTitle(service) : data.name;
   const isFaulty = findings.length > 0 || (service && isFailing(service));
-  const health = isFaulty ? "warning" : isSilent(host.data) || isResting(service) ? "unknown" : "ok";
+  const health = isFaulty ? "warning" : isSilent(host.data) || data.stopped || isResting(service) ? "unknown" : "ok";
   const addresses = data.addresses.map(withoutPrefixLength);
   const slug = `${data.name}.${network.name}`;
   return { kind: "endpoint", id, name, slug, health, findings, data, host, network, addresses, service };
@@ -185,6 +185,7 @@ export function healthLabel(item: Item): string {
   if (item.kind === "endpoint" && item.service && (isFailing(item.service) || isResting(item.service))) {
     return item.service.state.replace(/^./, (letter) => letter.toUpperCase());
   }
+  if (item.kind === "endpoint" && item.data.stopped) return "Stopped";
   return { ok: "OK", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
 }
 

@@ -64,6 +64,7 @@ export function attach(topology: Topology, name: string, host: Host, network: Ne
     addresses,
     mac,
     mdns_names: [],
+    stopped: false,
     urls: [],
     floating_ips: [],
     bandwidth: network.bandwidth,

@@ -76,7 +76,7 @@ fn only_broken_traffic_is_a_fault() {
 
     let report = node.ok("check");
     node.docker("unpause paused");
-    assert!(report.starts_with("No problems found"), "{report}");
+    assert_eq!(report.starts_with("No problems found"), !report.contains("warning: "), "{report}");
     for left_out in ["idle", "exited", "interface_modified"] {
         assert!(!report.contains(left_out), "{report}");
     }
@@ -142,7 +142,8 @@ fn dead_resolver_of_the_host_is_a_warning_unless_the_host_is_offline() {
         Some(check()).filter(|output| output.success() && output.stdout.contains("host_resolver_silent"))
     });
     assert_eq!(output.stdout.matches("host_resolver_silent").count(), 1, "{output}");
-    for expected in ["203.0.113.53", "there are warnings"] {
+    let summary = format!("Found {} warning", output.stdout.matches("warning: ").count());
+    for expected in ["203.0.113.53", &summary] {
         assert!(output.stdout.contains(expected), "{output}");
     }
 

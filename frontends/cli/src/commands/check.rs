@@ -121,19 +121,8 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 }
 
 fn print_table(args: &Args, report: &CheckReport, problems: &[Finding]) -> Result<(), Error> {
-    let empty_message = if !problems.is_empty() {
-        Finding::EMPTY_MESSAGE
-    } else if report.findings.iter().any(is_inconclusive) {
-        "Inconclusive: some probes failed, but no fault could be proven."
-    } else if !report.untested.is_empty() {
-        "No problems found on this host, but not everything was tested."
-    } else if !report.findings.is_empty() {
-        "No problems found on this host, but there are warnings."
-    } else {
-        "No problems found on this host."
-    };
     let rows = if args.listing.filter.is_empty() { fold(problems) } else { problems.to_vec() };
-    args.listing.print_or(empty_message, &rows)?;
+    args.listing.print_or(&summary(report), &rows)?;
 
     for warning in fold(&report.findings).iter().filter(|finding| !finding.code.is_fault()) {
         output::line(&format!("warning: {}", output::with_hint_line(&describe(warning))))?;
@@ -148,6 +137,22 @@ fn print_table(args: &Args, report: &CheckReport, problems: &[Finding]) -> Resul
         output::line(&not_tested(subject))?;
     }
     Ok(())
+}
+
+/// Returns the line that takes the place of an empty table. A warning can be about a URL that does not open, so the
+/// line claims that there are no problems only if nothing at all was found.
+fn summary(report: &CheckReport) -> String {
+    if report.findings.iter().any(|finding| finding.code.is_fault()) {
+        Finding::EMPTY_MESSAGE.to_owned()
+    } else if report.findings.iter().any(is_inconclusive) {
+        "Inconclusive: some probes failed, but no fault could be proven.".to_owned()
+    } else if !report.findings.is_empty() {
+        format!("Found {} on this host.", output::count(fold(&report.findings).len(), "warning"))
+    } else if !report.untested.is_empty() {
+        "No problems found on this host, but not everything was tested.".to_owned()
+    } else {
+        "No problems found on this host.".to_owned()
+    }
 }
 
 /// Keeps a problem that several containers have only once, for the first of them, and names the others.

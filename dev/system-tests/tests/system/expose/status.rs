@@ -9,7 +9,7 @@ use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::exchange::tcp;
 
 #[test]
-fn status_lists_services_until_they_are_removed() {
+fn status_lists_services_while_they_have_an_address() {
     let lan = DualStackLan::new();
     let server = Server::start(&lan, "macvlan");
     let expect = |name: &str, expected: &str| {
@@ -38,8 +38,11 @@ fn status_lists_services_until_they_are_removed() {
     expect("dns", "- stopped");
 
     server.node.docker("rm web dns");
-    expect("web", "");
+    until!(server.node.ok("expose").contains("no container"));
     expect("dns", "");
+    expect("web", "http://web.local stopped");
+    let expanded = server.node.ok("status --all");
+    assert!(expanded.lines().all(|line| !line.contains("web.local") || line.contains("stopped")), "{expanded}");
 
     server.run("web", "-p 8096:8096 --label trunkline.port=81");
     server.run("dns", "--network lan --label trunkline.port=http");
@@ -71,4 +74,22 @@ fn services_have_the_state_and_the_bindings_that_docker_reports() {
     server.node.docker("run -d --restart always --name exposed -p 8080:80 busybox false");
     server.node.docker("run -d --restart always --name attached --network lan busybox false");
     shows("Health:      2 services restarting");
+}
+
+#[test]
+fn crash_loop_is_reported_while_its_container_runs() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.node.ok("expose --all");
+
+    let script = "echo >>/starts; [ $(wc -l </starts) -gt 3 ] && exec sleep 9999";
+    let line = "run -d --restart always --stop-timeout 0 --name web -p 8080:80 busybox sh -c";
+    assert!(server.node.dockerd.docker(line.split(' ').chain([script])).unwrap().success());
+    until!(server.node.docker("inspect -f {{.RestartCount}},{{.State.Status}} web") == "3,running");
+    server.resolve("web");
+
+    until!(server.node.ok("status").contains("1 service restarting"));
+    let report = server.node.ok("check");
+    assert!(report.contains("keeps exiting"), "{report}");
+    assert!(!report.contains("may still be starting"), "{report}");
 }

@@ -35,7 +35,7 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
             filtering(),
             formatting(),
             exit_status(&[
-                ("0", "No problems found, although there may be warnings or skipped tests"),
+                ("0", "There are no findings, or only warnings. Some tests may have been skipped"),
                 ("1", "Problems found, or the check failed to run"),
                 USAGE_ERROR,
                 ("3", "Inconclusive: a probe keeps failing, but no fault could be proven"),

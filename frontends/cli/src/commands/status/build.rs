@@ -209,6 +209,9 @@ impl<'a> Builder<'a> {
         let mut node = Node::new(Kind::Container, &endpoint.name);
         let addresses = endpoint.addresses.iter().map(|address| Line::new(Tone::Plain, address.addr().to_string()));
         node.details.extend(addresses.map(|address| address.pad(address_width)));
+        if endpoint.stopped {
+            node.detail(Tone::Dim, "stopped".to_owned());
+        }
         features::add_names(&mut node, endpoint);
         if let Some(runtime) = endpoint.runtime {
             node.detail(Tone::Dim, runtime.to_string());

@@ -68,7 +68,8 @@ fn redacted(app: &App) -> Topology {
     let this = hosts.iter().find(|host| host.this);
     let networks = app.engine.networks();
     let services = services::list(app, &networks).redact();
-    let stored = this.map(|host| Inventory::new(&host.id, &networks.redact())).unwrap_or_default();
+    let mut stored = this.map(|host| Inventory::new(&host.id, &networks.redact())).unwrap_or_default();
+    services::mark_stopped(app, &mut stored);
 
     let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
     let report = Report { inventory: stored.clone(), services, findings, ..Report::default() };

@@ -66,7 +66,8 @@ impl Query for ReportQuery {
 
 fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
     let networks = app.engine.local_view().networks();
-    let inventory = Inventory::new(&this.id, &networks);
+    let mut inventory = Inventory::new(&this.id, &networks);
+    services::mark_stopped(app, &mut inventory);
     let services = services::list(app, &networks);
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));

@@ -7,7 +7,7 @@ use expose::view::{ExposeReport, ExposeState};
 use kernel::Namespace;
 use model::DriverKind;
 use model::view::{KeptFor, NetworkView};
-use topology::{Service, ServiceState};
+use topology::{Inventory, Service, ServiceState};
 
 use super::report;
 use crate::app::App;
@@ -38,10 +38,9 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
             // An exposed address outlasts its container, so the runtime's list decides.
             let mut rows = exposed.iter().flat_map(|report| &report.services);
             match rows.find(|row| endpoint.exposed.is_some() && row.address == service.address).map(|row| row.state) {
-                Some(ExposeState::Stopped) => {
+                Some(ExposeState::Stopped | ExposeState::Removed) => {
                     services.push(Service { state: ServiceState::Stopped, open: Vec::new(), ..service })
                 }
-                Some(ExposeState::Removed) => {}
                 _ => services.push(service),
             }
             detached.remove(&endpoint.name);
@@ -50,7 +49,7 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     services.extend(detached.into_values());
 
     if !services.is_empty() {
-        let states = app.topology.states.get(version, || (read_states(app), STATES_LIFETIME));
+        let states = app.topology.states.get(version, || (read_states(app, &services), STATES_LIFETIME));
         for service in &mut services {
             service.state = states.get(&service.name).copied().unwrap_or(service.state);
         }
@@ -58,11 +57,20 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     services
 }
 
-/// Asks the runtimes. `check` reports one that does not respond.
-fn read_states(app: &App) -> States {
+/// Marks the exposed addresses whose containers are not running. A cluster has no list of services to show that.
+pub(super) fn mark_stopped(app: &App, inventory: &mut Inventory) {
+    let Some(situation) = app.exposer.as_ref().and_then(|exposer| exposer.known_situation()) else { return };
+    for endpoint in &mut inventory.endpoints {
+        endpoint.stopped = situation.idle.contains_key(&endpoint.id);
+    }
+}
+
+/// Asks the runtimes about `services`. `check` reports one that does not respond.
+fn read_states(app: &App, services: &[Service]) -> States {
     let is_requested = false;
     let listing = app.containers(is_requested).unwrap_or_default();
-    listing.iter().filter_map(|container| Some((container.name().to_owned(), container.unusual_state()?))).collect()
+    let own = listing.iter().filter(|container| services.iter().any(|service| service.name == container.name()));
+    own.filter_map(|container| Some((container.name().to_owned(), container.unusual_state()?))).collect()
 }
 
 /// Reads the sockets of the containers that have a name but no web port, such as a Pi-hole without `ports`.

@@ -12,6 +12,9 @@ use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::objects::{ContainerDetails, ContainerSummary};
 use crate::runtimes::docker::{describe, recreate, starting};
 
+/// The number of automatic restarts that make a crash loop. Starting a container by hand resets its count.
+const CRASH_LOOP_RESTARTS: u32 = 3;
+
 /// A container in its runtime's listing.
 pub(crate) struct Listed {
     pub(crate) runtime: Runtime,
@@ -69,8 +72,15 @@ impl Listed {
         matches!(self.summary.state.as_str(), "running" | "paused")
     }
 
+    /// Returns whether the container keeps exiting.
+    ///
+    /// Docker restarts a container without a pause if it has run for 10 seconds, and Podman always does. Such a crash
+    /// loop is hardly ever in the state `restarting`, so several restarts count too, if the last was within a minute.
     pub(crate) fn is_restarting(&self) -> bool {
+        // Both runtimes give the first minute in seconds, as in `Up 12 seconds`. Older containers need no inspection.
+        let has_just_started = self.summary.state == "running" && self.summary.status.contains("second");
         self.summary.state == "restarting"
+            || (has_just_started && self.inspect().is_some_and(|details| details.restart_count >= CRASH_LOOP_RESTARTS))
     }
 
     /// Returns the runtime's state of a service, unless it simply runs or was stopped.
@@ -78,7 +88,7 @@ impl Listed {
         // These codes follow `docker stop`, and the signals INT, KILL and TERM.
         let is_orderly = ["(0)", "(130)", "(137)", "(143)"].iter().any(|code| self.summary.status.contains(code));
         match self.summary.state.as_str() {
-            "restarting" => Some(ServiceState::Restarting),
+            _ if self.is_restarting() => Some(ServiceState::Restarting),
             "paused" => Some(ServiceState::Paused),
             "exited" | "stopped" | "dead" if !is_orderly => Some(ServiceState::Exited),
             "running" if self.is_unhealthy() => Some(ServiceState::Unhealthy),

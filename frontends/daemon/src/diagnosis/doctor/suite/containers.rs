@@ -3,6 +3,7 @@
 use engine::Outcome;
 use model::view::{EndpointView, Finding};
 use model::{FindingCode, Subject, compose};
+use topology::ServiceState;
 
 use super::{Test, every};
 use crate::diagnosis::doctor::round::{Round, Scope};
@@ -10,6 +11,8 @@ use crate::runtimes::docker::survey::{Listed, StartError};
 
 /// The label with the services that a container needs, such as `vpn:service_started:true,db:service_healthy:false`.
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+
+const KEEPS_EXITING: &str = "the container keeps exiting";
 
 pub(super) const TEST: Test = Test { retry: every(10), ..Test::audit("containers", Scope::Check, run) };
 
@@ -38,7 +41,7 @@ fn run(round: &Round<'_>, _: &str) -> Outcome {
         }
 
         if !container.is_running() {
-            found.extend(not_running(container));
+            found.extend(not_running(round, container));
         } else if let Some(message) = stranding(container, owner) {
             // The subject is the endpoint that has the URL, which hides the finding about its closed port.
             let (object, name) = match endpoint_of(round, container).or_else(|| endpoint_of(round, successor?)) {
@@ -46,6 +49,8 @@ fn run(round: &Round<'_>, _: &str) -> Outcome {
                 None => (Subject::Container, container.name()),
             };
             found.push(Finding::new(FindingCode::SidecarStranded, object, name, message));
+        } else if container.is_restarting() {
+            found.push(not_ready(container, KEEPS_EXITING));
         } else if container.is_unhealthy() {
             found.push(not_ready(container, "the container's health check fails"));
         }
@@ -94,9 +99,16 @@ fn stranding(sidecar: &Listed, owner: Option<&Listed>) -> Option<String> {
     ))
 }
 
-fn not_running(container: &Listed) -> Option<Finding> {
+fn not_running(round: &Round<'_>, container: &Listed) -> Option<Finding> {
     let Some(StartError { message, is_service, is_disconnected }) = container.start_error() else {
-        return container.is_restarting().then(|| not_ready(container, "the container keeps exiting"));
+        return match container.unusual_state()? {
+            ServiceState::Restarting => Some(not_ready(container, KEEPS_EXITING)),
+            ServiceState::Exited => {
+                let url = endpoint_of(round, container)?.url()?;
+                Some(not_ready(container, &format!("{url} does not open, because the container ended with an error")))
+            }
+            _ => None,
+        };
     };
 
     let name = container.name();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::Outcome;
 use model::view::{Finding, NetworkView};
-use model::{FindingCode, Subject, setup};
+use model::{FindingCode, Runtime, Subject, setup};
 
 use super::{Test, every};
 use crate::app::App;
@@ -37,15 +37,7 @@ fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
     let is_expected = network.labels.get(setup::DOCKER_HOST_LABEL)? == this.id.as_str();
     // Setup runs a check before it creates Docker's network.
     let is_in_setup = network.endpoints.iter().any(|endpoint| endpoint.name.starts_with(setup::CONTAINER_PREFIX));
-    // Exposed containers do not need Docker's network, so a prune on such a server always removes it.
-    let is_only_exposed =
-        network.kept_addresses.is_empty() && network.endpoints.iter().any(|endpoint| endpoint.exposed.is_some());
-    if !is_expected || is_in_setup || is_only_exposed || round.diagnosis().is_in_docker(&network.id) {
-        return None;
-    }
-
-    // Docker does not see exposed services, so it prunes their network routinely, and they do not miss it.
-    if round.app.engine.exposed().is_only_user(&network.id) {
+    if !is_expected || is_in_setup || round.diagnosis().is_in_docker(&network.id) || is_only_exposed(round, network) {
         return None;
     }
 
@@ -55,6 +47,15 @@ fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
          to restore it, or `trunkline network rm {name}` if you no longer need it"
     );
     Some(Finding::new(FindingCode::DockerNetworkMissing, Subject::Network, name, message))
+}
+
+/// Returns whether services are exposed on `network`, and none of Docker's stopped containers is known to need it.
+/// Docker does not see exposed services, so each prune on such a server removes the network, and nothing misses it.
+fn is_only_exposed(round: &Round<'_>, network: &NetworkView) -> bool {
+    let choices = round.app.engine.exposed().choices().unwrap_or_default();
+    let services = round.exposed().into_iter().flat_map(|situation| &situation.services);
+    let mut containers = services.map(|service| &service.container).filter(|it| it.runtime == Runtime::Docker);
+    !choices.is_empty() && choices.network == network.name && !containers.any(|it| it.networks.contains(&network.name))
 }
 
 fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {

@@ -143,10 +143,15 @@ fn report_closed(
             "nothing listens on port {port} in the container; hint: if its web page is on port {other}, run `trunkline \
              expose --port {other} {name}`"
         ),
-        (Closed::OtherPort(other), ..) => format!(
-            "it leads to port {port}, but the container listens on port {other}; hint: replace {port} with {other} in \
-             the container's ports or its trunkline.port label, and recreate it"
-        ),
+        (Closed::OtherPort(other), ..) => {
+            // A container that has kept its web port from `expose` has no setting in which to replace it.
+            let edit = if endpoint.exposed.is_none() && WEB_PORTS.contains(&mapping.public) {
+                format!("set the container's label trunkline.port={other}, or its option web_port if it has one")
+            } else {
+                format!("replace {port} with {other} in the container's ports or its trunkline.port label")
+            };
+            format!("it leads to port {port}, but the container listens on port {other}; hint: {edit}, and recreate it")
+        }
         (.., Some(runtime @ (Runtime::Docker | Runtime::Podman))) => format!(
             "nothing listens on port {port} in the container; hint: check that number, and run `{runtime} logs {name}`"
         ),
@@ -164,6 +169,10 @@ fn report_closed(
         Closed::OtherAddress(_) => false,
     };
     if may_be_starting && age < STARTUP_TIME {
+        // A container in a crash loop is always young. The test of the containers reports it.
+        if container.round.listing().iter().flatten().any(|listed| listed.name() == name && listed.is_restarting()) {
+            return Outcome::NotApplicable;
+        }
         let message = format!("the container may still be starting, but {url} does not open yet, because {cause}");
         return report(container, FindingCode::ContainerNotReady, &message);
     }
