@@ -181,6 +181,7 @@ impl EndpointRequest {
             learned: Vec::new(),
             fixed: false,
             static_mac: false,
+            given_web_port: None,
             fingerprint: self.fingerprint,
             created: system::now(),
         }

@@ -105,6 +105,7 @@ impl Situation {
             (
                 service.pid.is_none(),
                 service.decision != Decision::Expose,
+                self.choices.is_of_other_runtime(key, container.runtime),
                 current != Some(&container.id),
                 &container.name,
             )
@@ -130,6 +131,9 @@ impl Situation {
     fn change_of(&self, endpoint: &Endpoint, current: &Target, wanted: &[Target]) -> Option<Change> {
         let id = endpoint.id.clone();
         let key = &current.exposed.service;
+        if self.choices.has_moved(current) {
+            return Some(Change::Detach(id));
+        }
         if self.is_undone(key) {
             return Some(Change::Release(id, current.clone()));
         }

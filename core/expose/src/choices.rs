@@ -6,7 +6,7 @@ use model::web::{UrlSettings, WebPort};
 use model::{Endpoint, PublishedPorts};
 use serde::{Deserialize, Serialize};
 
-use crate::{Container, Decision, NameHistory, Service};
+use crate::{Container, Decision, GivenUrl, Identity, Lan, NameHistory, Service, Target};
 
 /// The network that `trunkline setup` creates.
 pub const DEFAULT_NETWORK: &str = "lan";
@@ -42,6 +42,10 @@ pub struct Choices {
     pub history: BTreeMap<String, NameHistory>,
     /// The ports of the services that share another container's network. They stay theirs during an update.
     pub sidecars: BTreeMap<String, SidecarPorts>,
+    /// The latest container of each service that is exposed, has been, or was left out.
+    pub identities: BTreeMap<String, Identity>,
+    /// The URL that each service was given, even if it has lost it since.
+    pub urls: BTreeMap<String, GivenUrl>,
 }
 
 /// The ports that another container publishes for a service.
@@ -81,6 +85,8 @@ impl Default for Choices {
             names: BTreeMap::new(),
             history: BTreeMap::new(),
             sidecars: BTreeMap::new(),
+            identities: BTreeMap::new(),
+            urls: BTreeMap::new(),
         }
     }
 }
@@ -164,14 +170,25 @@ impl Choices {
             self.containers.retain(|key, _| self.names.contains_key(key) || self.chosen.contains_key(key));
         }
         for endpoint in endpoints {
-            if let Some(target) = &endpoint.exposed {
-                self.containers.insert(target.service.clone(), endpoint.display_name());
+            if let Some(target) = Target::of_endpoint(endpoint).filter(|target| !self.has_moved(target)) {
+                self.containers.insert(target.exposed.service, endpoint.display_name());
             }
         }
     }
 
+    /// Records what later plans must know about the current `services`.
+    pub fn remember(&mut self, services: &[Service], lan: &Lan) {
+        self.remember_identities(services);
+        self.remember_urls(services, lan);
+        self.remember_names(services);
+        self.remember_rivals(services, lan);
+        self.remember_sidecars(services);
+        self.remember_refusals(services, lan);
+        self.forget_removed(services);
+    }
+
     /// Records the ports of the `services` that share another container's network.
-    pub fn remember_sidecars(&mut self, services: &[Service]) {
+    fn remember_sidecars(&mut self, services: &[Service]) {
         if self.sidecars.len() > MAX_NAMES {
             self.sidecars.clear();
         }
@@ -179,7 +196,7 @@ impl Choices {
             let key = service.container.key();
             let ports = service.published.clone();
             let has_opted_out = service.container.has_opted_out();
-            match service.behind.clone().filter(|_| !ports.is_empty() || service.is_left_out) {
+            match service.behind.clone() {
                 Some(owner) => self.sidecars.insert(key, SidecarPorts { owner, ports, has_opted_out }),
                 None => self.sidecars.remove(&key),
             };
@@ -187,7 +204,7 @@ impl Choices {
     }
 
     /// Records the guessed names of the `services` that are exposed and running.
-    pub fn remember_names(&mut self, services: &[Service]) {
+    fn remember_names(&mut self, services: &[Service]) {
         for service in services.iter().filter(|service| service.decision == Decision::Expose && service.pid.is_some()) {
             let Some(name) = service.names.first() else { continue };
             let key = service.container.key();
@@ -196,11 +213,17 @@ impl Choices {
                 self.names.insert(key, name.clone());
             }
         }
-        if self.names.len().max(self.history.len()) > MAX_NAMES {
+    }
+
+    /// Keeps the record from growing with each container that has ever run.
+    fn forget_removed(&mut self, services: &[Service]) {
+        if self.names.len().max(self.history.len()).max(self.identities.len()) > MAX_NAMES {
             let present: BTreeSet<String> = services.iter().map(|service| service.container.key()).collect();
             let is_needed = |key: &String| present.contains(key) || key.starts_with(':');
             self.names.retain(|key, _| is_needed(key));
             self.history.retain(|key, _| is_needed(key));
+            self.identities.retain(|key, _| is_needed(key));
+            self.urls.retain(|key, _| is_needed(key));
         }
     }
 }

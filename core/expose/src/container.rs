@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::web::WebPort;
 use model::{Labels, PortProtocol, PublishedPorts, Runtime, compose};
 
 /// The label with which a container opts out.
 pub(crate) const EXPOSE_LABEL: &str = "trunkline.expose";
-
-/// Replaces the label `trunkline.name` of a container whose image is unknown, and may therefore have set it.
-pub const UNVERIFIED_NAME_LABEL: &str = "trunkline.name?";
 
 /// The label that Swarm gives the containers of its tasks.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
@@ -92,6 +90,16 @@ impl Container {
     pub(crate) fn has_opted_out(&self) -> bool {
         let value = self.labels.get(EXPOSE_LABEL).map(|value| value.trim_start_matches(Labels::FROM_IMAGE));
         value.is_some_and(|value| !value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns whether the label that opts out may be its image's, in which case the user may not know about it.
+    pub(crate) fn has_image_opted_out(&self) -> bool {
+        self.has_opted_out() && self.labels.get(EXPOSE_LABEL).is_some_and(|value| value.starts_with(Labels::FROM_IMAGE))
+    }
+
+    /// Returns whether there is a port `web`, and its image declares it.
+    pub(crate) fn declares(&self, web: Option<WebPort>) -> bool {
+        web.is_some_and(|web| self.declared.contains(&(PortProtocol::Tcp, web.port)))
     }
 
     /// Returns whether `reference` is its name, its ID or its short ID.

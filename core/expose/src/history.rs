@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::mdns::{self, MdnsName, MdnsStatus};
+use model::mdns::MdnsStatus;
 use model::web::MAX_NAME_BYTES;
-use model::{Endpoint, compose};
 use serde::{Deserialize, Serialize};
 
 use crate::names::hostname;
@@ -24,6 +23,8 @@ pub struct NameHistory {
     pub held: BTreeSet<String>,
     /// The names that another had first, each with its address.
     pub taken: BTreeMap<String, IpAddr>,
+    /// The containers on the network itself that have asked for a held name, each as [`model::mdns::MdnsName::owner`].
+    pub rivals: BTreeSet<String>,
 }
 
 impl Choices {
@@ -45,6 +46,10 @@ impl Choices {
 
     /// Records the responder's `status` of the endpoint of `target`. Its conflicts must be with other machines.
     pub fn remember_status(&mut self, target: &Target, status: &MdnsStatus) {
+        if self.has_moved(target) {
+            return;
+        }
+
         let key = &target.exposed.service;
         let is_wanted = |name: &String| target.aliases.iter().any(|alias| alias.as_str() == name);
         let held: Vec<&String> = status.held.iter().filter(|name| is_wanted(name)).collect();
@@ -60,26 +65,18 @@ impl Choices {
         }
     }
 
-    /// Returns the names that a local `endpoint` asks for. A service that has moved from `expose` to the network itself
-    /// keeps those that it was given, and still leaves the taken ones alone.
-    pub fn names_of(&self, endpoint: &Endpoint) -> Vec<MdnsName> {
-        let mut names = mdns::names(endpoint);
-        let Some(history) = former_key(endpoint).and_then(|key| self.history.get(&key)) else { return names };
-        let Some(owner) = names.last().map(|name| name.owner.clone()) else { return names };
-
-        names.retain(|name| !history.taken.contains_key(&name.label));
-        for label in &history.held {
-            if names.iter().all(|name| name.label != *label) {
-                names.push(MdnsName { label: label.clone(), owner: owner.clone() });
+    /// Takes `name` from all services but `key`, to which the user has now given it. An older flag would otherwise
+    /// compete for the name when its project returns.
+    pub(crate) fn reassign_name(&mut self, key: &str, name: &str) {
+        self.names.retain(|other, held| other == key || held != name);
+        for (other, flags) in &mut self.chosen {
+            if other != key && flags.name.as_deref() == Some(name) {
+                flags.name = None;
             }
         }
-        // The first name is the one in the URL.
-        let labeled = endpoint.url_labels().name;
-        names.sort_by_key(|name| {
-            let position = history.held.iter().position(|held| *held == name.label);
-            (labeled.as_ref() != Some(&name.label), position.unwrap_or(usize::MAX))
-        });
-        names
+        for (_, history) in self.history.iter_mut().filter(|(other, _)| *other != key) {
+            history.held.remove(name);
+        }
     }
 
     /// Returns `name` or, if that was taken when the service `key` asked for it, `NAME-HOST`.
@@ -98,17 +95,5 @@ impl Choices {
     pub fn displaced_name(&self, key: &str, name: &str, lan: &Lan) -> Option<&str> {
         let mut taken = self.history.get(key)?.taken.keys().map(String::as_str);
         taken.find(|wanted| self.available_name(key, wanted, lan) == name)
-    }
-}
-
-/// Returns the key under which the container of an ordinary `endpoint` may have been exposed.
-fn former_key(endpoint: &Endpoint) -> Option<String> {
-    let labels = &endpoint.options.labels;
-    if endpoint.exposed.is_some() || !endpoint.has_runtime() || endpoint.container.rootless || labels.is_one_off() {
-        return None;
-    }
-    match labels.project().zip(labels.get(compose::SERVICE)) {
-        Some((project, service)) => Some(format!("{project}/{service}")),
-        None => Some(endpoint.container.name.as_ref()?.to_string()),
     }
 }

@@ -102,7 +102,7 @@ pub fn named_ports(services: &[Service], choices: &Choices, lan: &Lan) -> Vec<Na
 
 impl Choices {
     /// Records which named ports are refused.
-    pub fn remember_refusals(&mut self, services: &[Service], lan: &Lan) {
+    pub(crate) fn remember_refusals(&mut self, services: &[Service], lan: &Lan) {
         let mut refused = BTreeMap::new();
         for (name, &web) in &self.ports {
             if let Some(container) = lasting_refusal(name, web, services, self, lan) {

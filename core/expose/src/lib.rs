@@ -2,7 +2,8 @@
 //!
 //! [`plan()`] takes the [`Container`]s and the user's [`Choices`], and returns a [`Service`] for each container. It
 //! guesses the web port (`ports`) and the name (`names`) from the configuration alone, and never probes.
-//! [`changes()`] compares the result with the existing endpoints. See `design/expose.md`.
+//! [`changes()`] compares the result with the existing endpoints, and [`lost_urls`] with the URLs that were given out.
+//! See `design/expose.md`.
 //!
 //! # Example
 //!
@@ -30,12 +31,17 @@
 
 #![forbid(unsafe_code)]
 
+mod arguments;
 mod changes;
 mod choices;
 mod container;
+mod given;
 mod history;
 mod host_ports;
+mod lost;
+mod moves;
 mod names;
+mod on_lan;
 mod plan;
 mod ports;
 mod request;
@@ -45,9 +51,12 @@ pub mod view;
 
 pub use changes::{Change, Situation, changes};
 pub use choices::{Choices, DEFAULT_NETWORK, SidecarPorts};
-pub use container::{Container, Namespace, UNVERIFIED_NAME_LABEL};
+pub use container::{Container, Namespace};
+pub use given::GivenUrl;
 pub use history::NameHistory;
 pub use host_ports::{Listener, NamedPort, named_ports};
+pub use lost::lost_urls;
+pub use moves::Identity;
 pub use plan::{Decision, Lan, Service, Skip, plan};
 pub use ports::may_serve_web;
 pub use request::Error;

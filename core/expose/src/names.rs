@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::web::{self, MAX_NAME_BYTES};
 
-use crate::{Choices, Container, Decision, Lan, Service, UNVERIFIED_NAME_LABEL, host_ports};
+use crate::{Choices, Container, Decision, Lan, Service, host_ports};
 
 /// The words that describe a service's role instead of its application, starting with the most likely main service.
 #[rustfmt::skip]
@@ -63,8 +63,7 @@ impl Book<'_> {
 
         for Service { container, .. } in eligible.iter().filter(|it| has_had_name(&it.container.key(), choices)) {
             let key = container.key();
-            let unverified = unverified_label(container).filter(|name| choices.holds(&key, name));
-            if let Some(name) = self.free_label(container).or(unverified) {
+            if let Some(name) = self.free_label(container) {
                 self.claim(&key, &name);
             }
             if let Some(name) = choices.names.get(&key) {
@@ -73,21 +72,19 @@ impl Book<'_> {
         }
     }
 
-    /// Names those of `services` that have no name yet. A label that may be an image's comes after all guesses.
+    /// Names those of `services` that have no name yet.
     fn add(&mut self, services: &[&Service]) {
-        let mut containers: Vec<&Container> = services.iter().map(|service| &service.container).collect();
+        let containers: Vec<&Container> = services.iter().map(|service| &service.container).collect();
         for container in &containers {
             if let Some(name) = self.free_label(container) {
                 self.claim(&container.key(), &name);
             }
         }
 
-        containers.sort_by_key(|container| unverified_label(container).is_some());
         for container in &containers {
             let key = container.key();
             let numbered = (2..).map(|number| format!("{}-{number}", hostname(&key, MAX_NAME_BYTES - 8)));
-            for name in unverified_label(container).into_iter().chain(guesses(container, self.eligible)).chain(numbered)
-            {
+            for name in guesses(container, self.eligible).into_iter().chain(numbered) {
                 let is_others = containers.iter().any(|other| other.name == name && other.key() != key);
                 let is_reserved = self.choices.reserves(&name, container) || self.lan.names.contains(&name);
                 if !is_others && !is_reserved && !self.is_held_for_project(&name, &key) && self.claim(&key, &name) {
@@ -150,10 +147,6 @@ impl Book<'_> {
 
 fn has_had_name(key: &str, choices: &Choices) -> bool {
     choices.names.contains_key(key) || choices.history.get(key).is_some_and(|history| !history.held.is_empty())
-}
-
-fn unverified_label(container: &Container) -> Option<String> {
-    web::parse_name("name", container.labels.get(UNVERIFIED_NAME_LABEL)?).ok()
 }
 
 /// Returns the names for `container`, best first.

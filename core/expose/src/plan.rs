@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::web::WebPort;
-use model::{NetworkId, PortProtocol, PublishedPorts};
+use model::{Endpoint, Labels, NetworkId, PortProtocol, PublishedPorts};
 
 use crate::choices::Selection;
 use crate::container::EXPOSE_LABEL;
 use crate::sidecars::Group;
-use crate::{Choices, Container, Listener, Namespace, host_ports, names, ports};
+use crate::{Choices, Container, Listener, Namespace, host_ports, names, ports, sidecars};
 
 /// The parts of the LAN network on this host that `trunkline expose` has not added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lan {
     /// The IDs of the containers that their runtime has attached.
     pub containers: BTreeSet<String>,
+    /// The endpoints of those containers.
+    pub endpoints: Vec<Endpoint>,
     /// The names of those containers and of the host, without `.local`.
     pub names: BTreeSet<String>,
     /// The host's own name.
@@ -29,6 +31,13 @@ pub struct Lan {
 }
 
 impl Lan {
+    /// Returns the endpoint with which its runtime has attached `container`, once that has the container's labels.
+    pub(crate) fn endpoint_of(&self, container: &Container) -> Option<&Endpoint> {
+        let is_own = |it: &&Endpoint| it.container.id.as_ref().is_some_and(|id| id.as_str() == container.id);
+        let endpoint = self.endpoints.iter().find(is_own)?;
+        (endpoint.is_identified() && !endpoint.options.labels.contains_key(Labels::UNKNOWN)).then_some(endpoint)
+    }
+
     /// Returns whether the host has `ports` open on the LAN, and an exposed address can lead to them.
     pub(crate) fn reaches(&self, ports: &PublishedPorts) -> bool {
         ports.protocol != PortProtocol::Sctp && ports.address.is_none_or(|address| self.addresses.contains(&address))
@@ -127,7 +136,11 @@ impl Skip {
         match self {
             Self::HostNetwork | Self::UnknownSidecar(_) => Some(format!("run `trunkline expose {name} --port PORT`")),
             Self::SwarmTask => Some("name its published port with `trunkline expose --name NAME --port PORT`".into()),
-            Self::NoPorts => Some("publish its web port with `ports` or `-p`, and recreate it".into()),
+            Self::NoPorts => Some(
+                "publish its web port with `ports` or `-p`, and recreate it or, if it is behind a reverse proxy, name \
+                 the proxy's port with `trunkline expose --name NAME --port 80`"
+                    .into(),
+            ),
             Self::UnpublishedPort { published, .. } if !published.is_empty() => {
                 let numbers: Vec<String> = published.iter().map(u16::to_string).collect();
                 Some(format!("choose one that it publishes: {}", numbers.join(", ")))
@@ -217,7 +230,11 @@ fn choose_port(
         None if owner.published.iter().all(|ports| !lan.reaches(ports)) => return Err(Skip::Private),
         None if published.is_empty() && owner.id == container.id => return Err(Skip::OnlySidecars),
         None if published.is_empty() => return Err(Skip::UnknownSidecar(owner.name.clone())),
-        None => ports::guess(published, &[container, owner]),
+        None => {
+            // A port that is published for a newcomer behind the same VPN container must not change the guess.
+            let kept = sidecars::kept_port(container, choices).and_then(|port| ports::find(published, port));
+            kept.or_else(|| ports::guess(published, &[container, owner]))
+        }
     };
     if web.is_none() && selection != Selection::Named {
         return Err(Skip::NoWebPort);

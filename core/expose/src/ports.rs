@@ -51,7 +51,7 @@ const SIDE_PORTS: [(&str, &[u16]); 8] = [
 ];
 
 /// The images of proxies whose ports 80 and 443 serve only the names of other services.
-const PROXIES: [&str; 2] = ["nginx-proxy-manager", "traefik"];
+pub(crate) const PROXIES: [&str; 2] = ["nginx-proxy-manager", "traefik"];
 
 /// A port that may serve a web page. The least one is the most likely.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -105,7 +105,7 @@ fn scheme_of(host: u16, port: u16) -> Scheme {
     }
 }
 
-fn has_port(published: &[PublishedPorts], protocol: PortProtocol, port: u16) -> bool {
+pub(crate) fn has_port(published: &[PublishedPorts], protocol: PortProtocol, port: u16) -> bool {
     published.iter().any(|ports| ports.protocol == protocol && ports.endpoint_ports().contains(&port))
 }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use model::mdns::SUFFIX;
-use model::web::{self, UrlSettings};
+use model::web::{NAME_LABEL, PORT_LABEL, UrlSettings};
 
+use crate::sidecars::Group;
 use crate::view::ExposeRequest;
-use crate::{Choices, Container, Decision, Lan, Service, Skip, host_ports, plan};
+use crate::{Choices, Container, Decision, Lan, Service, Skip, arguments, host_ports, plan, ports};
 
 /// The reason that a request was rejected.
 #[derive(Debug, thiserror::Error)]
@@ -14,9 +15,14 @@ pub enum Error {
     /// A target matches nothing.
     #[error("container, service or project {0} not found; hint: list them with `trunkline expose --all --dry-run`")]
     NotFound(String),
-    /// A target matches nothing, but resembles the second name.
-    #[error("container, service or project {0} not found; hint: did you mean {1}?")]
-    Misspelled(String, String),
+    /// A target matches nothing, but resembles a name or another kind of argument.
+    #[error("container, service or project {target} not found; hint: {hint}")]
+    Mistyped {
+        /// What the user typed.
+        target: String,
+        /// What they probably meant.
+        hint: String,
+    },
     /// A target or a flag cannot be used.
     #[error("{0}")]
     Invalid(String),
@@ -33,7 +39,7 @@ impl Choices {
         containers: &[Container],
         lan: &Lan,
     ) -> Result<(Self, BTreeSet<String>), Error> {
-        let flags = validate(request)?;
+        let flags = arguments::validate(request)?;
         let mut next = if request.all && request.undo { Self::default() } else { self.clone() };
         next.all |= request.all && !request.undo;
         next.is_pool_full &= request.undo;
@@ -49,7 +55,7 @@ impl Choices {
             concerned.insert(next.add_port(&flags, &before, lan)?);
         }
         for target in &request.targets {
-            let key = self.resolve(target, &before, request.undo)?;
+            let key = self.resolve(&arguments::without_url(target), &before, request)?;
             concerned.extend(members(&key, &before).iter().map(|service| service.container.key()));
             if let Some((name, web)) = key.strip_prefix(':').and_then(|name| next.ports.remove_entry(name)) {
                 if request.undo {
@@ -67,12 +73,16 @@ impl Choices {
                 next.add(&key, &flags, containers, lan)?;
             }
         }
-        next.remember_refusals(&plan(containers, &next, lan), lan);
+
+        let after = plan(containers, &next, lan);
+        next.remember_identities(&after);
+        next.remember_refusals(&after, lan);
         Ok((next, concerned))
     }
 
     /// Returns the key for what the user typed. The narrowest meaning wins, so that nothing is exposed by accident.
-    fn resolve(&self, target: &str, services: &[Service], may_be_gone: bool) -> Result<String, Error> {
+    fn resolve(&self, target: &str, services: &[Service], request: &ExposeRequest) -> Result<String, Error> {
+        let may_be_gone = request.undo;
         let name = target.strip_suffix(SUFFIX).unwrap_or(target);
         if let Some(port) = self.ports.keys().find(|port| *port == name || self.holds(&host_ports::key(port), name)) {
             return Ok(host_ports::key(port));
@@ -91,17 +101,19 @@ impl Choices {
                 by_service.insert(container.key());
             }
             by_project.extend(container.project_key().filter(|key| *key == project));
-            if names.iter().any(|own| own == name) {
+            if names.iter().any(|own| own == name) || (names.is_empty() && self.holds(&container.key(), name)) {
                 by_url.insert(container.key());
             }
         }
         let is_meant = |key: &&String| **key == project || *key == target || key.ends_with(&format!("/{target}"));
-        let known: Vec<&String> =
-            self.chosen.keys().chain(self.names.keys()).chain(self.containers.keys()).filter(|_| may_be_gone).collect();
+        let known = self.chosen.keys().chain(self.names.keys()).chain(self.containers.keys()).chain(self.urls.keys());
+        let known: Vec<&String> = known.chain(self.identities.keys()).filter(|_| may_be_gone).collect();
         let mut recorded: BTreeSet<String> = known.iter().copied().filter(is_meant).cloned().collect();
         if recorded.is_empty() && may_be_gone {
             let named = self.chosen.iter().filter_map(|(key, flags)| Some((key, flags.name.as_ref()?)));
-            let all = self.names.iter().chain(&self.containers).chain(named);
+            let given =
+                self.urls.iter().map(|(key, given)| (key, &given.name)).filter(|(key, _)| self.holds(key, name));
+            let all = self.names.iter().chain(&self.containers).chain(named).chain(given);
             recorded.extend(all.filter(|(_, known)| *known == name).map(|(key, _)| key.clone()));
         }
         if recorded.iter().all(|key| !is_meant(&key)) && known.iter().any(|key| key.starts_with(&project)) {
@@ -110,7 +122,7 @@ impl Choices {
 
         let keys = [exact, by_service, by_project, by_url, recorded].into_iter().find(|keys| !keys.is_empty());
         match &Vec::from_iter(keys.unwrap_or_default())[..] {
-            [] => Err(not_found(name, services)),
+            [] => Err(arguments::not_found(name, request, services)),
             [key] => Ok(key.clone()),
             keys => Err(Error::Invalid(format!("{target} is ambiguous; hint: use {}", keys.join(" or ")))),
         }
@@ -124,6 +136,7 @@ impl Choices {
         self.chosen.retain(|other, _| !is_covered(other));
         self.names.retain(|other, _| !is_covered(other));
         self.history.retain(|other, _| !is_covered(other));
+        self.urls.retain(|other, _| !is_covered(other));
         self.excluded.retain(|other| !is_covered(other));
         self.excluded.insert(key.to_owned());
     }
@@ -141,6 +154,7 @@ impl Choices {
             return Err(Error::Invalid(format!("{problem}; hint: expose that container instead")));
         }
 
+        self.reassign_name(&key, name);
         self.refused_ports.remove(name);
         self.ports.insert(name.clone(), web);
         Ok(key)
@@ -158,6 +172,21 @@ impl Choices {
         Ok(())
     }
 
+    /// Withdraws any earlier flag that names `port` for a container in the same namespace as the service `key`.
+    fn reassign_port(&mut self, key: &str, port: u16, containers: &[Container]) {
+        let Some(container) = containers.iter().find(|container| container.key() == key) else { return };
+        let owner = Group::of(container, containers).owner;
+        let Some(wanted) = ports::find(&owner.published, port) else { return };
+
+        for other in containers.iter().filter(|other| Group::of(other, containers).owner.id == owner.id) {
+            if let Some(flags) = self.chosen.get_mut(&other.key())
+                && flags.port.and_then(|earlier| ports::find(&owner.published, earlier)) == Some(wanted)
+            {
+                flags.port = None;
+            }
+        }
+    }
+
     fn add(&mut self, key: &str, flags: &UrlSettings, containers: &[Container], lan: &Lan) -> Result<(), Error> {
         let before = plan(containers, self, lan);
         let has_flags = *flags != UrlSettings::default();
@@ -165,6 +194,10 @@ impl Choices {
         if let Some(name) = &flags.name {
             self.check_name(name, &key, &before, lan)?;
             self.history.entry(key.clone()).or_default().taken.remove(name);
+            self.reassign_name(&key, name);
+        }
+        if let Some(port) = flags.port {
+            self.reassign_port(&key, port, containers);
         }
 
         self.excluded.retain(|other| !covers(&key, other));
@@ -177,28 +210,21 @@ impl Choices {
         // Flags apply to one container, so its sidecars do not count.
         members.retain(|service| !has_flags || service.container.key() == key);
         if members.iter().any(|service| service.decision == Decision::Expose) {
+            self.accept_url(&key, &after, lan);
             return Ok(());
         }
         let relevant = members.iter().min_by_key(|service| service.decision == Decision::Skip(Skip::NoPorts));
         match relevant {
+            Some(Service { container, decision: Decision::Skip(reason @ Skip::OnLan(_)), .. }) if has_flags => {
+                let hint = format!("set its URL with the labels {NAME_LABEL} and {PORT_LABEL}, and recreate it");
+                Err(Error::Invalid(format!("cannot expose {}: {reason}; hint: {hint}", container.name)))
+            }
             Some(Service { container, decision: Decision::Skip(reason), .. }) => {
                 let problem = format!("cannot expose {}: {reason}", container.name);
                 Err(Error::Invalid(model::join_hint(&problem, reason.hint(&container.name).as_deref())))
             }
             _ => Err(Error::NotFound(key)),
         }
-    }
-}
-
-fn not_found(target: &str, services: &[Service]) -> Error {
-    let mut known = Vec::new();
-    for Service { container, names, .. } in services {
-        known.extend(names.iter().chain([&container.name]).map(String::as_str));
-        known.extend(container.service().into_iter().flat_map(|(project, service)| [project, service]));
-    }
-    match model::option::nearest(target, known.into_iter()).filter(|similar| *similar != target) {
-        Some(similar) => Error::Misspelled(target.to_owned(), similar.to_owned()),
-        None => Error::NotFound(target.to_owned()),
     }
 }
 
@@ -233,23 +259,4 @@ fn only_service(project: &str, services: &[Service]) -> Result<String, Error> {
         [key] => Ok(key.clone()),
         keys => Err(Error::Invalid(format!("the flags apply to one service; hint: use {}", keys.join(" or ")))),
     }
-}
-
-/// Returns the flags of a valid request.
-fn validate(request: &ExposeRequest) -> Result<UrlSettings, Error> {
-    let mut flags = request.url.clone();
-    let has_flags = flags != UrlSettings::default();
-    if has_flags && (request.undo || request.all || request.targets.len() > 1) {
-        return Err(Error::Invalid("--name, --port and --scheme apply to exposing exactly one service".into()));
-    }
-    if flags.port == Some(0) {
-        return Err(Error::Invalid("--port must be a number from 1 to 65535".into()));
-    }
-    if !has_flags && request.all != request.targets.is_empty() {
-        return Err(Error::Invalid("name either containers, services or projects, or pass --all".into()));
-    }
-    if let Some(name) = &mut flags.name {
-        *name = web::parse_name("--name", name).map_err(|error| Error::Invalid(error.to_string()))?;
-    }
-    Ok(flags)
 }

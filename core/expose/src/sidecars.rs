@@ -25,6 +25,24 @@ struct Absent<'a> {
     refused: Vec<&'a SidecarPorts>,
 }
 
+/// A port of the namespace, and a container that may be listening on it.
+type Claim<'a> = ((PortProtocol, u16), &'a Container);
+
+/// Decides between containers that claim the same port, as when both of their images declare 8080. The least one wins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    /// The user has left it out, so its page must not open under another name.
+    LeftOut,
+    /// Its URL leads to this port.
+    HasUrl,
+    /// This port has been among its own.
+    HadPort,
+    /// Only its image suggests this port.
+    Declares,
+    /// Its image suggests this port, but its page is known to be elsewhere.
+    HasOtherUrl,
+}
+
 impl<'a> Group<'a> {
     /// Finds the group of `container` among `all`.
     pub(crate) fn of(container: &'a Container, all: &'a [Container]) -> Self {
@@ -43,16 +61,9 @@ impl<'a> Group<'a> {
             return open;
         }
 
-        // Those that were left out come first, so that they win any port that two containers claim.
-        let mut members: Vec<&Container> = self.sidecars.iter().copied().chain([self.owner]).collect();
-        members.sort_by_key(|other| !self.is_left_out(other, choices));
-        let mut claims = Vec::new();
-        for &other in &members {
-            if let Some(web) = choices.port_of(other).and_then(|port| ports::find(&open, port)) {
-                claims.push(((PortProtocol::Tcp, web.port), other));
-            }
-        }
-        let named: Vec<_> = claims.iter().map(|(port, _)| *port).collect();
+        let members: Vec<&Container> = self.sidecars.iter().copied().chain([self.owner]).collect();
+        let named = self.named_claims(&members, &open, choices);
+        let mut claims = named.clone();
         for &other in &members {
             if self.is_left_out(other, choices) || (other.id != self.owner.id && !self.is_helper(other, choices)) {
                 claims.extend(other.declared.iter().map(|port| (*port, other)));
@@ -66,10 +77,17 @@ impl<'a> Group<'a> {
         let likely = self.likely_server(choices, has_page);
         let has_refusal = !refused.is_empty() || members.iter().any(|other| self.is_left_out(other, choices));
 
+        for &other in members.iter().filter(|other| !self.is_left_out(other, choices)) {
+            claims.extend(self.port_of_url(other, choices).map(|port| ((PortProtocol::Tcp, port), other)));
+        }
+        claims[named.len()..].sort_by_cached_key(|claim| self.precedence(claim, choices));
+
         let mut own = Vec::new();
         for single in open.iter().flat_map(|ports| ports.singles()) {
             let port = (single.protocol, single.endpoint);
-            if any_has(&refused, &single) && !named.contains(&port) {
+            // While an application is updated, its port must not pass to one that has been running beside it.
+            let is_awaited = any_has(&awaited, &single) && had_port(member, port, choices) == Some(false);
+            if (any_has(&refused, &single) || is_awaited) && named.iter().all(|(claimed, _)| *claimed != port) {
                 continue;
             }
             let server = match claims.iter().find(|(claimed, _)| *claimed == port) {
@@ -87,6 +105,46 @@ impl<'a> Group<'a> {
             }
         }
         PublishedPorts::merged(own)
+    }
+
+    /// Returns the `open` ports that flags and labels name for `members`. The first claim to a port wins.
+    fn named_claims(&self, members: &[&'a Container], open: &[PublishedPorts], choices: &Choices) -> Vec<Claim<'a>> {
+        let mut claims = Vec::new();
+        for &member in members {
+            if let Some(web) = choices.port_of(member).and_then(|port| ports::find(open, port)) {
+                claims.push(((PortProtocol::Tcp, web.port), member));
+            }
+        }
+        claims.sort_by_cached_key(|&(port, member)| {
+            let has_flag = choices.chosen.get(&member.key()).is_some_and(|flags| flags.port.is_some());
+            (!self.is_left_out(member, choices), !has_flag, had_port(member, port, choices) != Some(true))
+        });
+        claims
+    }
+
+    /// Ranks a claim that the user has not made.
+    fn precedence(&self, &(port, member): &Claim<'_>, choices: &Choices) -> Precedence {
+        match self.port_of_url(member, choices) {
+            _ if self.is_left_out(member, choices) => Precedence::LeftOut,
+            Some(web) if port == (PortProtocol::Tcp, web) => Precedence::HasUrl,
+            None if ports::may_serve_web(port.1) && choices.port_of(member).is_some() => Precedence::HasOtherUrl,
+            _ if had_port(member, port, choices) == Some(true) => Precedence::HadPort,
+            None => Precedence::Declares,
+            Some(_) => Precedence::HasOtherUrl,
+        }
+    }
+
+    /// Returns the port to which the URL of `member` has led so far, unless a flag or a label now names one.
+    fn port_of_url(&self, member: &Container, choices: &Choices) -> Option<u16> {
+        if choices.port_of(member).is_some() {
+            return None;
+        }
+        if member.id != self.owner.id {
+            return kept_port(member, choices);
+        }
+        // The owner also has the ports of the applications that have yet to start, so only a declared one is its own.
+        let web = choices.urls.get(&member.key())?.web?;
+        member.declares(Some(web)).then_some(web.port)
     }
 
     fn absent_sidecars<'c>(&self, choices: &'c Choices) -> Absent<'c> {
@@ -131,6 +189,22 @@ impl<'a> Group<'a> {
         let is_finished = sidecar.pid.is_none() && !is_service;
         is_finished || (sidecar.image == self.owner.image && !is_gateway(self.owner) && !self.owner.net_admin)
     }
+}
+
+/// Returns the port to which the URL of a `sidecar` leads, and which it keeps when other containers join it.
+pub(crate) fn kept_port(sidecar: &Container, choices: &Choices) -> Option<u16> {
+    let web = choices.urls.get(&sidecar.key())?.web?;
+    let is_own = |port| had_port(sidecar, (PortProtocol::Tcp, port), choices) == Some(true);
+
+    // The first application gets all ports, so its URL can lead to one that was published for a later application.
+    let declares_a_page = sidecar.declared.iter().any(|&(_, port)| ports::may_serve_web(port) && is_own(port));
+    let is_doubtful = declares_a_page && !sidecar.declares(Some(web));
+    (is_own(web.port) && !is_doubtful).then_some(web.port)
+}
+
+/// Returns whether a port was in the share of `member` when it last ran, or `None` if it was not a sidecar then.
+fn had_port(member: &Container, (protocol, port): (PortProtocol, u16), choices: &Choices) -> Option<bool> {
+    Some(ports::has_port(&choices.sidecars.get(&member.key())?.ports, protocol, port))
 }
 
 fn any_has(shares: &[&SidecarPorts], port: &PublishedPorts) -> bool {

@@ -41,8 +41,34 @@ pub struct ExposeReport {
     pub undo: Vec<String>,
     /// The chosen services and projects that have no container at present.
     pub absent: Vec<String>,
-    /// The reasons that the list may be incomplete.
+    /// The URLs that running services were given, and no longer have.
+    pub lost: Vec<LostUrl>,
+    /// The reasons that the list may be incomplete, or that a URL in it may not open.
     pub warnings: Vec<String>,
+}
+
+/// A URL that a running service was given, and no longer has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LostUrl {
+    /// Container name.
+    pub container: String,
+    /// The name in the URL, such as `jellyfin.local`.
+    pub name: String,
+    /// What was lost, and why.
+    pub problem: String,
+    /// The instruction that restores the URL.
+    pub fix: String,
+    /// The command that accepts the change instead.
+    pub accept_command: String,
+}
+
+impl LostUrl {
+    /// Returns the problem, with both ways to resolve it as its hint.
+    pub fn message(&self) -> String {
+        let Self { problem, fix, accept_command, .. } = self;
+        format!("{problem}; hint: to restore it, {fix}; to accept the change, run `{accept_command}`")
+    }
 }
 
 /// A container or a port of the host, and the URL that it has or would get.

@@ -211,6 +211,9 @@ pub struct Endpoint {
     /// Ports that the user has published. Docker itself publishes those of its overlay containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
+    /// The web port that the container had with `trunkline expose`, before its runtime attached it to this network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub given_web_port: Option<WebPort>,
     /// Additional DNS names. Several endpoints can share an alias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<Name>,
@@ -337,10 +340,13 @@ impl Endpoint {
         UrlSettings::of_labels(&self.options.labels).unwrap_or_default()
     }
 
-    /// Returns the port of the container's web page, if an option or a label names it.
+    /// Returns the port of the container's web page, if an option, [`Self::given_web_port`] or a label names it.
     pub fn web_port(&self) -> Option<WebPort> {
         let options = UrlSettings { name: None, port: self.options.web_port, scheme: self.options.web_scheme };
-        options.or(self.url_labels()).web_port()
+        match self.given_web_port.filter(|given| options.port.is_none_or(|port| port == given.port)) {
+            Some(given) => Some(WebPort { scheme: options.scheme.unwrap_or(given.scheme), ..given }),
+            None => options.or(self.url_labels()).web_port(),
+        }
     }
 
     /// Returns whether Docker has created the endpoint through the plugin.

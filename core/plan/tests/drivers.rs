@@ -76,6 +76,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         container: model::Container::default(),
         fixed: false,
         static_mac: false,
+        given_web_port: None,
         fingerprint: 0,
         exposed: None,
         identified: false,

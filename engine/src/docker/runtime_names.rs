@@ -229,6 +229,7 @@ pub(crate) fn identify(
         ),
         None => {}
     }
+    named.given_web_port = managers.dns.given_web_port(&cx.registry.lock(), &named);
     if named == current {
         return Ok(());
     }

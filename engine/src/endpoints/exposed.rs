@@ -12,7 +12,7 @@ use model::view::EndpointView;
 use model::{Endpoint, EndpointId, ErrorCode, LinkName, Name, Network, NetworkId};
 use store::Txn;
 
-use crate::addresses::{claims, docker_assignments, slots};
+use crate::addresses::{claims, slots};
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::endpoints::attach::{Workload, pipeline};
@@ -108,21 +108,32 @@ impl<'a> Exposed<'a> {
         let Some(network) = registry.networks.named(network) else { return lan };
         lan.network = Some(network.id.clone());
         for endpoint in registry.endpoints.on(&network.id).into_iter().filter(|it| it.exposed.is_none()) {
+            lan.endpoints.push(endpoint.clone());
             lan.containers.extend(endpoint.container.id.as_ref().map(Name::to_string));
             lan.names.extend(self.managers.dns.permitted_names(self.cx, endpoint).into_iter().map(|name| name.label));
         }
         lan
     }
 
-    /// Returns whether services are exposed on the network `id`, and Docker is not known to have used it itself.
-    pub fn is_only_user(self, id: &NetworkId) -> bool {
-        let Ok(choices) = self.choices() else { return false };
+    /// Updates the web ports of the services that have moved to the network itself, to match the saved choices.
+    ///
+    /// # Errors
+    /// Fails if the record of an endpoint cannot be written.
+    pub fn update_given_ports(self) -> Result<(), Error> {
         let registry = self.cx.registry.lock();
-        let Some(network) = registry.networks.get(id) else { return false };
-        !choices.is_empty()
-            && choices.network == network.name.as_str()
-            && docker_assignments::docker_assignments(&registry, network)
-                .all(|(_, old)| old.is_exposed || old.container.name.is_none())
+        let is_outdated = |it: &&Endpoint| it.given_web_port != self.managers.dns.given_web_port(&registry, it);
+        let outdated: Vec<EndpointId> =
+            registry.endpoints.values().filter(is_outdated).map(|it| it.id.clone()).collect();
+        drop(registry);
+
+        for id in &outdated {
+            let _guard = self.cx.locks.endpoint(id);
+            let Some(mut endpoint) = self.cx.registry.lock().endpoints.get(id).cloned() else { continue };
+            endpoint.given_web_port = self.managers.dns.given_web_port(&self.cx.registry.lock(), &endpoint);
+            persist::update_endpoint(self.cx, &endpoint)?;
+            self.managers.deliver_changes(self.cx);
+        }
+        Ok(())
     }
 
     /// Lists the exposed endpoints, except those being attached or detached.

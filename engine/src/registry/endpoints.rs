@@ -199,6 +199,7 @@ impl LocalEndpoints {
         local.endpoint.exposed.clone_from(&endpoint.exposed);
         local.endpoint.options.web_port = endpoint.options.web_port;
         local.endpoint.options.web_scheme = endpoint.options.web_scheme;
+        local.endpoint.given_web_port = endpoint.given_web_port;
 
         self.reindex();
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
@@ -402,6 +403,7 @@ fn differs_from_stored(own: &Endpoint, stored: &Endpoint) -> bool {
         || own.exposed != stored.exposed
         || own.options.web_port != stored.options.web_port
         || own.options.web_scheme != stored.options.web_scheme
+        || own.given_web_port != stored.given_web_port
 }
 
 fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {

@@ -88,7 +88,9 @@ impl<'a> Exposed<'a> {
     /// Returns the host's socket to which the request leads, or the step that says why nothing can answer.
     fn old_socket(&self, case: &Case<'_>) -> Result<(Forward, SocketAddr), Box<Step>> {
         if let Some(step) = self.obstacle(case) {
-            return Err(step.into());
+            // If the service runs under another name, starting the old container again is no fix.
+            let lost = super::exposing::lost_url(case, &self.endpoint.mdns_names);
+            return Err(lost.unwrap_or(step).into());
         }
         let forward = self.target.forward(self.protocol, self.asked.port()).ok_or_else(|| self.closed(case))?;
 

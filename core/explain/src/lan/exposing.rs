@@ -23,6 +23,13 @@ pub(super) fn expected_at(case: &Case<'_>, name: &str, label: &str) -> Option<Fo
     matches.into_iter().min_by_key(|found| (!found.container.has_name(label), !is_service(case, found)))
 }
 
+/// Reports a running service that has lost one of `names`, which end in `.local`.
+pub(super) fn lost_url(case: &Case<'_>, names: &[String]) -> Option<Step> {
+    let lost = case.observer.exposed()?.lost.into_iter().find(|lost| names.contains(&lost.name))?;
+    let step = Step::failed(StepKind::Address, Cause::NotExposed, case.place(&case.this_host()), lost.problem);
+    Some(step.with_fix(format!("To restore it, {}", lost.fix)))
+}
+
 /// Returns whether a container is meant to be reached, unlike the database of its project.
 fn is_service(case: &Case<'_>, found: &Found) -> bool {
     !found.container.published.is_empty() || lan_of(case, found).is_some()

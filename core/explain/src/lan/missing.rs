@@ -6,7 +6,7 @@ use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding, KeptAddress, NetworkView};
 use model::{FindingCode, Installation, setup};
 
-use super::exposing::{expected_at, of_container};
+use super::exposing::{expected_at, lost_url, of_container};
 use super::names::{self, Announcement};
 use crate::case::Case;
 use crate::runtime::Selector;
@@ -37,6 +37,9 @@ pub(super) fn explain(case: &Case<'_>, label: &str, was_queried: bool) -> Announ
     }
 
     let symptom = format!("Nothing on the LAN answers for {name}");
+    if let Some(step) = lost_url(case, std::slice::from_ref(&name)) {
+        return Announcement::Broken(step.note(symptom));
+    }
     if let Some(found) = &expected_at(case, &name, label) {
         return Announcement::Broken(of_container(case, &name, found, &findings).note(symptom));
     }

@@ -84,7 +84,7 @@ impl Exposed {
     }
 }
 
-fn endpoint(number: usize, Target { exposed, container, aliases, options }: Target) -> Endpoint {
+pub(super) fn endpoint(number: usize, Target { exposed, container, aliases, options }: Target) -> Endpoint {
     Endpoint {
         schema: 1,
         id: model::EndpointId::from_entropy([number as u8; 32]),
@@ -110,6 +110,7 @@ fn endpoint(number: usize, Target { exposed, container, aliases, options }: Targ
         not_ready: false,
         fixed: false,
         static_mac: false,
+        given_web_port: None,
         route_priority: 0,
         fingerprint: 0,
         created: model::Timestamp(0),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod changes;
+mod kept;
 mod names;
 mod ports;
 mod requests;
@@ -94,9 +95,9 @@ impl Server {
 
     /// Returns the URL and the port of each container, or an empty string.
     fn urls(&mut self) -> Vec<String> {
+        self.choices.follow_moves(&self.containers);
         let services = plan(&self.containers, &self.choices, &Self::lan());
-        self.choices.remember_names(&services);
-        self.choices.remember_sidecars(&services);
+        self.choices.remember(&services, &Self::lan());
 
         let mut urls = Vec::new();
         for service in &services {
@@ -261,6 +262,16 @@ fn invalid_requests_say_why() {
         ("--port=9090", "both --name and --port"),
         ("--name=a --port=9090", "already in use"),
         ("--name=z --port=0", "from 1 to 65535"),
+        ("all", "`trunkline expose --all`"),
+        ("--undo all", "`trunkline expose --undo --all`"),
+        ("list", "`trunkline expose`"),
+        ("3", "`trunkline expose b-docs-1 --port 3`"),
+        ("9090", "`trunkline expose --name NAME --port 9090`"),
+        ("docs:80", "`trunkline expose docs --port 80`"),
+        ("docs 80", "`trunkline expose docs --port 80`"),
+        ("docs manual", "`trunkline expose docs --name manual`"),
+        ("compose.yaml", "`trunkline expose PROJECT`"),
+        ("docs --name=manual.home.lan", "`--name manual` for manual.local"),
         ("--undo", "or pass --all"),
     ] {
         let error = server.run(arguments).unwrap_err();

@@ -2,15 +2,16 @@
 
 use model::EndpointId;
 use model::mdns::MdnsStatus;
-use trunkline_expose::{Target, plan};
+use trunkline_expose::{Decision, Target, plan};
 
 use super::{Server, assert_urls, container};
 
 impl Server {
     /// Probes for all names on a LAN in which other machines have the `foreign` ones, and returns the names after that.
-    fn probe(&mut self, foreign: &[&str]) -> String {
+    pub(super) fn probe(&mut self, foreign: &[&str]) -> String {
         self.urls();
-        for service in plan(&self.containers, &self.choices, &Self::lan()) {
+        let planned = plan(&self.containers, &self.choices, &Self::lan());
+        for service in planned.into_iter().filter(|service| service.decision == Decision::Expose) {
             let (lost, held): (Vec<_>, _) =
                 service.names.iter().cloned().partition(|it| foreign.contains(&it.as_str()));
             let conflicts = lost.into_iter().map(|name| (name, [192, 168, 1, 99].into())).collect();
@@ -54,12 +55,10 @@ fn held_name_is_never_given_up() {
 }
 
 #[test]
-fn stopped_containers_and_doubtful_labels_choose_last() {
+fn stopped_containers_choose_last() {
     assert_urls(
         "films 1:80 stopped -> http://films-2.local 80
          a 2:80 stopped trunkline.name=films -> http://a.local 80
-         b 3:80 trunkline.name?=films -> http://b.local 80
-         c 4:80 trunkline.name?=free -> http://free.local 80
          media/films 5:80 -> http://films.local 80",
     );
 }
@@ -74,12 +73,4 @@ fn label_takes_no_name_that_was_given() {
         server.containers.pop();
         assert_eq!(server.probe(&[]), "game");
     }
-}
-
-#[test]
-fn losing_an_image_changes_no_name() {
-    let mut server = exposed(&["a 1:80 trunkline.name=own", "b 2:80 trunkline.name=image:other"]);
-    assert_eq!(server.probe(&[]), "own b");
-    server.containers = ["a 1:80 trunkline.name?=own", "b 2:80 trunkline.name?=other"].map(container).into();
-    assert_eq!(server.probe(&[]), "own b");
 }

@@ -50,7 +50,7 @@ fn flag_overrides_a_label_and_outlasts_other_flags() {
 
 #[test]
 fn service_can_be_undone_by_any_of_its_names_while_its_project_is_down() {
-    for target in ["media", "media/", "films", "media/films", "cinema", "cinema.local"] {
+    for target in ["media", "media/", "films", "media/films", "cinema", "cinema.local", "http://cinema.local/web"] {
         let mut server = Server::with(&["media/films 1:80", "other/wiki 2:80"]);
         server.run("--all").unwrap();
         server.run("films --name=cinema").unwrap();

@@ -197,7 +197,7 @@ finding_codes! {
             "Follow the hint. Many applications accept only the names in their own settings.",
             severity: Warning;
         ContainerNotReady = "container_not_ready",
-            "A container is still starting, is unhealthy or keeps exiting, or a manual start has failed.",
+            "A container is still starting, is unhealthy, has crashed or keeps exiting, or a manual start has failed.",
             "Read the container's log, or the error in the message.",
             severity: Warning,
             caused_by: [&[Self::ContainerStartFailed, Self::SidecarStranded]];
@@ -226,6 +226,10 @@ finding_codes! {
             "A service that `trunkline expose` should give a URL has none. Its ports on the host are not affected.",
             "Correct the cause that the message describes. The daemon keeps trying.",
             caused_by: [PARENT];
+        UrlLost = "url_lost",
+            "A running service no longer has the URL that `trunkline expose` gave it.",
+            "Follow the hint to restore the URL, or to accept the change.",
+            severity: Warning;
         ExposeBlocked = "expose_blocked",
             "The host's firewall keeps the LAN from an exposed service, as it does at the service's old URL.",
             "If that is unintended, allow the host's port in that firewall.",

@@ -6,6 +6,7 @@ use expose::Choices;
 use ipnet::IpNet;
 use model::mdns::{self, MdnsEndpoint, MdnsName, MdnsStatus, SUFFIX};
 use model::view::Finding;
+use model::web::WebPort;
 use model::{Endpoint, EndpointId, FindingCode, Name, Network, NetworkId};
 
 use crate::context::Context;
@@ -41,6 +42,13 @@ impl DnsManager {
         let mut names = if is_local { self.given_names.lock().names_of(endpoint) } else { mdns::names(endpoint) };
         names.retain(|name| !cx.this_host.is_called(&name.label));
         names
+    }
+
+    /// Returns the port to which the given name of a local `endpoint` led while its container was exposed.
+    pub(crate) fn given_web_port(&self, registry: &Registry, endpoint: &Endpoint) -> Option<WebPort> {
+        let network = registry.networks.get(&endpoint.network)?;
+        let choices = self.given_names.lock();
+        if network.name.as_str() == choices.network { choices.web_port_of(endpoint) } else { None }
     }
 
     /// Applies the names that `trunkline expose` has given out to the services that have since moved to a network.
@@ -114,6 +122,27 @@ impl DnsManager {
                 problems.extend(conflict(&registry, endpoint, status, label, *address));
             }
             for problem in problems {
+                found.push(findings::endpoint_finding(FindingCode::MdnsNameConflict, endpoint, problem));
+            }
+        }
+        for endpoint in registry.endpoints.values() {
+            if registry.networks.get(&endpoint.network).is_some_and(|network| is_enabled(&registry, network)) {
+                found.extend(self.withheld_names(endpoint, &statuses));
+            }
+        }
+        found
+    }
+
+    /// Reports the names that `endpoint` does not ask for, because `trunkline expose` has given them to other services.
+    fn withheld_names(&self, endpoint: &Endpoint, statuses: &[MdnsStatus]) -> Vec<Finding> {
+        let choices = self.given_names.lock();
+        let mut found = Vec::new();
+        for name in mdns::names(endpoint) {
+            let Some(service) = choices.withholder(endpoint, &name) else { continue };
+            let has_own_name = statuses.iter().any(|it| it.endpoint == endpoint.id && holds_chosen_name(endpoint, it));
+            if !(has_own_name && mdns::is_service(endpoint, &name.label)) {
+                let taken = name_is_taken(endpoint, &name.label, &format!("the service {service}"));
+                let problem = format!("{taken} or, if that service is gone, run `trunkline expose --undo {service}`");
                 found.push(findings::endpoint_finding(FindingCode::MdnsNameConflict, endpoint, problem));
             }
         }

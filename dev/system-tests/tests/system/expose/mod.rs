@@ -5,6 +5,7 @@
 mod access;
 mod host;
 mod identity;
+mod kept;
 mod lifetime;
 mod pages;
 mod status;

@@ -55,6 +55,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         container: model::Container::default(),
         fixed: false,
         static_mac: false,
+        given_web_port: None,
         fingerprint: 0,
         exposed: None,
         identified: false,

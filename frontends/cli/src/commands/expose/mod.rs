@@ -23,7 +23,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Containers, Compose services or Compose projects. Use `PROJECT/SERVICE` or `PROJECT/` if a name is ambiguous
+    /// Containers, Compose services, projects or URLs. Use `PROJECT/SERVICE` or `PROJECT/` if a name is ambiguous
     #[arg(value_name = "SERVICE")]
     targets: Vec<String>,
     /// Select all services that have a web port, including later ones
@@ -36,7 +36,7 @@ pub(crate) struct Args {
     #[arg(long)]
     name: Option<String>,
     /// Published port to which the URL leads [default: the lowest one that may serve a web page]
-    #[arg(long)]
+    #[arg(long, value_parser = parse_port)]
     port: Option<u16>,
     /// Protocol on that port, `http` or `https` [default: `https` for ports such as 8443]
     #[arg(long)]
@@ -50,6 +50,14 @@ pub(crate) struct Args {
     /// Output format
     #[arg(long, value_enum, default_value = "text")]
     format: TextOrJson,
+}
+
+/// Parses `--port`, which users also write as a mapping, as they would for `docker run -p`.
+fn parse_port(text: &str) -> Result<u16, String> {
+    text.parse().map_err(|_| {
+        let example = text.rsplit([':', '/']).find_map(|part| part.parse::<u16>().ok()).unwrap_or(8080);
+        format!("expected one port number from 1 to 65535, as in `--port {example}`")
+    })
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {

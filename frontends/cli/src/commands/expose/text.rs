@@ -174,6 +174,9 @@ fn print_warnings(report: &ExposeReport) {
     for (reason, containers) in by_reason {
         output::warn(&format!("{}: {reason}", output::list(containers)));
     }
+    for url in &report.lost {
+        output::warn(&url.message());
+    }
     for warning in &report.warnings {
         output::warn(warning);
     }

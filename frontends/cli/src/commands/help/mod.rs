@@ -173,8 +173,11 @@ pub(crate) fn command() -> Command {
 /// Parses the command line, or exits with a usage error.
 pub(crate) fn parse() -> ArgMatches {
     command().try_get_matches().unwrap_or_else(|mut error| {
-        if error.kind() == ErrorKind::InvalidSubcommand {
-            correct_suggestion(&mut error, &std::env::args_os().nth(1).unwrap_or_default().to_string_lossy());
+        let typed = std::env::args_os().nth(1).unwrap_or_default();
+        match error.kind() {
+            ErrorKind::InvalidSubcommand => correct_suggestion(&mut error, &typed.to_string_lossy()),
+            ErrorKind::UnknownArgument if typed == "check" => suggest_explain(&mut error),
+            _ => {}
         }
         error.exit()
     })
@@ -194,6 +197,18 @@ fn correct_suggestion(error: &mut clap::Error, typed: &str) {
     };
     error.remove(ContextKind::SuggestedSubcommand);
     error.insert(kind, suggestion);
+}
+
+/// Points a user who has passed a service to `check` to the command that tests one.
+fn suggest_explain(error: &mut clap::Error) {
+    let Some(service) = error.get(ContextKind::InvalidArg).map(ToString::to_string) else { return };
+    if service.starts_with('-') {
+        return;
+    }
+
+    let url = if service.contains(['.', ':']) { service } else { format!("http://{service}.local") };
+    let tip = format!("check always tests all services; to test one by its URL, run `trunkline explain {url}`");
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }
 
 /// Lists the subcommands `names` under a heading.

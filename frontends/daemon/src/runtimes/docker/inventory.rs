@@ -15,6 +15,7 @@ use expose::{Container, Namespace};
 use model::Runtime;
 
 use crate::runtimes::docker::client::Client;
+use crate::runtimes::docker::image_labels::{self, InheritedLabels};
 use crate::runtimes::docker::objects::Event;
 use crate::runtimes::docker::{describe, events};
 
@@ -26,6 +27,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Inventory {
     pub(crate) runtime: Runtime,
     client: Client,
+    inherited_labels: InheritedLabels,
     subscription: Option<Subscription>,
     /// When the last subscription ended, and the Docker processes that it was made with.
     ended: Option<(Instant, Vec<u32>)>,
@@ -54,10 +56,11 @@ impl Drop for Subscription {
 
 impl Inventory {
     /// Creates an empty list. The runtime gets up to `timeout` for each response.
-    pub(crate) fn new(runtime: Runtime, socket: PathBuf, timeout: Duration) -> Self {
+    pub(crate) fn new(runtime: Runtime, socket: PathBuf, state_dir: &Path, timeout: Duration) -> Self {
         Self {
             runtime,
             client: Client::with_timeout(socket, timeout),
+            inherited_labels: InheritedLabels::of_runtime(runtime, state_dir),
             subscription: None,
             ended: None,
             should_list: false,
@@ -156,6 +159,7 @@ impl Inventory {
             }
             ("container", "destroy" | "remove", _) => {
                 self.containers.remove(&id);
+                self.inherited_labels.remove(&id);
             }
             ("container", "die" | "died", Some(container)) => {
                 container.pid = container.pid.filter(|pid| is_alive(*pid))
@@ -170,8 +174,12 @@ impl Inventory {
     fn read_queued(&mut self) -> io::Result<()> {
         let is_listing = self.should_list;
         if is_listing {
+            let noted = self.inherited_labels.keys();
             let include_stopped = true;
             self.queued = self.client.containers(include_stopped)?.into_iter().map(|listed| listed.id).collect();
+            for removed in noted.iter().filter(|id| !self.queued.contains(*id)) {
+                self.inherited_labels.remove(removed);
+            }
             self.containers.clear();
             self.should_list = false;
         }
@@ -203,15 +211,9 @@ impl Inventory {
         let labels = match self.containers.get(id) {
             Some(known) => known.labels.clone(),
             None => {
-                // An update can remove the image of a running container, which must not cost it its project.
-                let inherited = self.client.inherited_labels(&details.image, &details.config.labels)?;
-                let is_verified = inherited.is_some();
-                let mut labels =
-                    model::Labels::mark_inherited(&details.config.labels, Some(&inherited.unwrap_or_default()));
-                if !is_verified && let Some(name) = labels.remove(model::web::NAME_LABEL) {
-                    labels.insert(expose::UNVERIFIED_NAME_LABEL.to_owned(), name);
-                }
-                labels
+                let inherited = self.inherited_labels.read(&self.client, &details)?;
+                let inherited = inherited.unwrap_or_else(|| image_labels::possibly_inherited(&details));
+                model::Labels::mark_inherited(&details.config.labels, Some(&inherited))
             }
         };
         let mode = details.host_config.network_mode.as_str();

@@ -7,6 +7,7 @@ mod directory;
 mod events;
 mod host_gateway;
 mod host_ports;
+mod image_labels;
 pub(crate) mod inventory;
 mod lost;
 pub(crate) mod names;

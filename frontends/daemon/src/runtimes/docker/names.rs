@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::configuration::{Containers, DataRoot};
+use crate::runtimes::docker::image_labels::InheritedLabels;
 use crate::runtimes::docker::lost::Starts;
 use crate::runtimes::docker::notes::Notes;
 use crate::runtimes::docker::objects::{ContainerDetails, Event};
@@ -49,7 +50,7 @@ pub(crate) struct DockerNames {
     pub(super) starts: Starts,
     pub(super) data_root: DataRoot,
     /// The labels that each container shares with its image, which only the API reveals, by the container's ID.
-    pub(super) inherited_labels: Notes<BTreeMap<String, String>>,
+    pub(super) inherited_labels: InheritedLabels,
     /// The bridges that can publish each container's ports, by the container's ID. See [`super::host_ports`].
     pub(super) bridges: Notes<Vec<String>>,
     /// The IDs of the containers that Docker removes when they stop.
@@ -70,7 +71,7 @@ impl DockerNames {
             starting: StartingContainers::default(),
             starts: Starts::load(state_dir),
             data_root: DataRoot::default(),
-            inherited_labels: Notes::new(state_dir.join("docker-labels")),
+            inherited_labels: InheritedLabels::of_runtime(Docker, state_dir),
             bridges: Notes::new(state_dir.join("docker-bridges")),
             auto_removed: Mutex::default(),
             publishing: Mutex::default(),
@@ -115,7 +116,7 @@ impl DockerNames {
             None => self.failed_starts.remove(id),
         }
 
-        let inherited = self.inherited_labels(&found)?;
+        let inherited = self.inherited_labels.read(&self.client, &found)?;
         let published = found.bound_ports();
         if !published.is_empty() {
             self.publishing.lock().insert(found.id.clone());
@@ -174,19 +175,6 @@ impl DockerNames {
                 .map_err(io::Error::other)?;
         }
         Ok(())
-    }
-
-    /// Returns the labels that a container shares with its image. Neither can change, so Docker is asked only once.
-    fn inherited_labels(&self, found: &ContainerDetails) -> io::Result<Option<BTreeMap<String, String>>> {
-        if let Some(known) = self.inherited_labels.get(&found.id) {
-            return Ok(Some(known));
-        }
-
-        let inherited = self.client.inherited_labels(&found.image, &found.config.labels)?;
-        if let Some(inherited) = inherited.as_ref().filter(|_| !found.host_config.auto_remove) {
-            self.inherited_labels.put(&found.id, inherited);
-        }
-        Ok(inherited)
     }
 
     /// Remembers whether Docker removes a container when it stops.

@@ -211,6 +211,7 @@ impl Work {
     fn list_containers(&mut self) -> io::Result<()> {
         let mut removed = self.names.engine.stopped_containers();
         let mut noted: BTreeSet<String> = self.names.inherited_labels.keys().into_iter().collect();
+        noted.extend(self.names.bridges.keys());
         let include_stopped = true;
         let listed = self.names.client.containers(include_stopped)?;
         let endpoints = self.names.engine.bound_containers();

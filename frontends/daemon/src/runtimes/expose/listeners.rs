@@ -23,6 +23,13 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
+    /// Reads the sockets that the LAN can reach, without their containers.
+    pub(super) fn of_host(lan: &Lan) -> Vec<Listener> {
+        let mut reading = Self::default();
+        reading.read(Vec::new(), lan);
+        reading.sockets.into_values().map(|(listener, _)| listener).collect()
+    }
+
     /// Returns the sockets that the LAN can reach. They are not read unless one of `all` uses the host's network, or
     /// a service `is_idle`.
     pub(super) fn current(&mut self, all: &[Container], lan: &Lan, is_idle: bool) -> Vec<Listener> {

@@ -32,6 +32,7 @@ pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Exposer {
     engine: Arc<Engine>,
     sockets: Vec<(Runtime, PathBuf)>,
+    state_dir: PathBuf,
     /// Held while the choices are read, changed and saved.
     saving: Mutex<()>,
     progress: Mutex<Progress>,
@@ -100,6 +101,7 @@ pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> Result<(Arc<Exposer
     let exposer = Exposer {
         engine,
         sockets,
+        state_dir: config.state_dir.clone(),
         saving: Mutex::default(),
         progress: Mutex::default(),
         listeners: Mutex::default(),
@@ -136,7 +138,9 @@ impl Exposer {
     }
 
     /// Plans the services of `listing` under `choices`.
-    fn situation(&self, choices: Choices, listing: &Listing) -> Situation {
+    fn situation(&self, mut choices: Choices, listing: &Listing) -> Situation {
+        choices.follow_moves(&listing.containers);
+
         let exposed = self.engine.exposed();
         let idle: BTreeMap<_, _> =
             self.progress.lock().idle_since.iter().map(|(id, since)| (id.clone(), since.elapsed())).collect();
@@ -155,7 +159,10 @@ impl Exposer {
     }
 
     fn inventories(&self, timeout: Duration) -> Vec<Inventory> {
-        self.sockets.iter().map(|(runtime, socket)| Inventory::new(*runtime, socket.clone(), timeout)).collect()
+        self.sockets
+            .iter()
+            .map(|(runtime, socket)| Inventory::new(*runtime, socket.clone(), &self.state_dir, timeout))
+            .collect()
     }
 
     fn read_runtimes(&self, timeout: Duration) -> Listing {

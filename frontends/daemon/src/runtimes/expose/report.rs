@@ -40,6 +40,9 @@ impl Exposer {
         }
         services.sort_by(|a, b| (label(a), &a.container).cmp(&(label(b), &b.container)));
 
+        let mut lost = expose::lost_urls(&situation.services, choices, &situation.lan);
+        lost.retain(|url| services.iter().any(|service| service.container == url.container));
+
         let mut absent = Vec::new();
         for key in choices.chosen.keys().filter(|key| situation.endpoint(key).is_none()) {
             if !listing.containers.iter().any(|it| it.key() == *key || it.project_key().as_ref() == Some(key)) {
@@ -55,6 +58,7 @@ impl Exposer {
             unpublished: situation.services.iter().filter(is_unpublished).count(),
             undo: Vec::new(),
             absent,
+            lost,
             warnings: if needs_runtime { warnings(listing) } else { Vec::new() },
         }
     }
@@ -104,7 +108,7 @@ impl Exposer {
         planned.into_iter().filter(|it| it.decision == Decision::Expose).map(|it| it.container.id).collect()
     }
 
-    /// Reports the services that should be exposed, but are not. Does not contact the runtimes.
+    /// Reports the services that should be exposed but are not, or have lost a URL. Does not contact the runtimes.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         let finding = |subject, name: &str, message| Finding::new(FindingCode::ExposeFailed, subject, name, message);
         let choices = match self.engine.exposed().choices() {
@@ -131,11 +135,18 @@ impl Exposer {
         for problem in &listing.problems {
             found.push(finding(Subject::Network, network, problem.clone()));
         }
-        for service in self.report(&self.situation(choices.clone(), &listing), &listing, |_| true).services {
-            if service.state == ExposeState::Failed {
-                let message = format!("it is not exposed: {}", service.reason.unwrap_or_default());
-                found.push(finding(Subject::Endpoint, &service.container, message));
-            }
+        let mut report = self.report(&self.situation(choices.clone(), &listing), &listing, |_| true);
+        for service in report.services.into_iter().filter(|service| service.state == ExposeState::Failed) {
+            // If it had a URL before its ports or labels changed, the way back is known.
+            let lost = report.lost.iter().position(|url| url.container == service.container && service.name.is_none());
+            let message = match lost {
+                Some(index) => report.lost.remove(index).message(),
+                None => format!("it is not exposed: {}", service.reason.unwrap_or_default()),
+            };
+            found.push(finding(Subject::Endpoint, &service.container, message));
+        }
+        for url in &report.lost {
+            found.push(Finding::new(FindingCode::UrlLost, Subject::Container, &url.container, url.message()));
         }
         found
     }

@@ -7,8 +7,9 @@ use axum::http::StatusCode;
 use expose::view::{ExposeReport, ExposeRequest};
 use expose::{Choices, Decision, Situation};
 use model::mdns::SUFFIX;
-use model::{ErrorCode, Runtime};
+use model::{ErrorCode, PortProtocol, Runtime};
 
+use super::listeners::Listeners;
 use super::taken_names::TakenName;
 use super::{Exposer, Listing, SHORT_TIMEOUT, report};
 use crate::http::response::ApiError;
@@ -64,7 +65,11 @@ impl Exposer {
             self.progress.lock().failures.retain(|key, _| !concerned.contains(key));
             self.wake();
         }
-        let report = self.report(&after, &listing, |key| concerned.contains(key));
+        let mut report = self.report(&after, &listing, |key| concerned.contains(key));
+        if let Some(port) = request.url.port.filter(|port| request.targets.is_empty() && !is_served(*port, &after)) {
+            let hint = "check that number, or start its program";
+            report.warnings.push(format!("nothing listens on port {port} of the host for the LAN; hint: {hint}"));
+        }
         Ok(ExposeReport { undo: undo_arguments(&before, &after), ..report })
     }
 
@@ -120,6 +125,13 @@ impl Exposer {
     }
 }
 
+/// Returns whether a program or a container has the host's TCP `port` on the LAN.
+fn is_served(port: u16, Situation { services, lan, .. }: &Situation) -> bool {
+    let mut published = services.iter().flat_map(|service| &service.published);
+    published.any(|ports| ports.protocol == PortProtocol::Tcp && ports.host_ports().contains(&port))
+        || Listeners::of_host(lan).iter().any(|it| it.protocol == PortProtocol::Tcp && it.port == port)
+}
+
 /// Returns the services and the ports of the host that are to be exposed.
 fn chosen_keys(Situation { services, choices, lan, .. }: &Situation) -> BTreeSet<String> {
     let ports = expose::named_ports(services, choices, lan).into_iter().map(|port| port.target.exposed.service);
@@ -150,7 +162,7 @@ fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
             let podman = if has_podman { "" } else { "; those of Podman need `systemctl enable --now podman.socket`" };
             ApiError::new(StatusCode::NOT_FOUND, format!("{error}{podman}")).with_code(ErrorCode::EndpointNotFound)
         }
-        (expose::Error::Misspelled(..), _) => {
+        (expose::Error::Mistyped { .. }, _) => {
             ApiError::new(StatusCode::NOT_FOUND, error.to_string()).with_code(ErrorCode::EndpointNotFound)
         }
         (expose::Error::Invalid(_), _) => ApiError::invalid(error.to_string()).with_code(ErrorCode::InvalidArgument),

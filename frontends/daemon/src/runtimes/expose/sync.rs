@@ -50,6 +50,9 @@ fn run(exposer: &Exposer) {
     let mut inventories = exposer.inventories(SHORT_TIMEOUT);
     thread::scope(|scope| {
         while !exposer.progress.lock().is_stopping {
+            if let Err(error) = exposer.engine.exposed().update_given_ports() {
+                tracing::debug!(%error, "failed to update the web port of a service that was exposed; will retry");
+            }
             match exposer.engine.exposed().choices() {
                 Ok(choices) if choices.is_empty() => {
                     for inventory in &mut inventories {
@@ -134,10 +137,8 @@ impl Exposer {
         let situation = self.situation(answered, listing);
 
         let mut choices = situation.choices.clone();
-        choices.remember_names(&situation.services);
-        choices.remember_sidecars(&situation.services);
-        choices.remember_refusals(&situation.services, &situation.lan);
         choices.remember_containers(&situation.endpoints);
+        choices.remember(&situation.services, &situation.lan);
         choices.containers.retain(|key, _| !situation.is_undone(key));
         if choices != stored
             && let Err(error) = exposed.save(&choices)

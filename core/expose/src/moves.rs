@@ -1,0 +1,113 @@
+//! Follows a service whose container keeps its name in another Compose project, or without one.
+//!
+//! The choices are keyed by `PROJECT/SERVICE`, and Compose names a project after its folder. A service in a new folder
+//! would therefore lose its URL and its flags, and `--all` would expose it even if the user had left it out.
+
+use std::collections::BTreeMap;
+
+use model::Runtime;
+use serde::{Deserialize, Serialize};
+
+use crate::choices::Selection;
+use crate::sidecars::Group;
+use crate::{Choices, Container, Decision, Service, Target};
+
+/// The latest container of a service. As in the ledger, its runtime and its name identify it across Compose projects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// Its runtime.
+    pub runtime: Runtime,
+    /// Its name, which is unique within that runtime.
+    pub name: String,
+    /// Its full ID, which stays the same if it is renamed.
+    pub id: String,
+}
+
+impl Choices {
+    /// Passes the records of each service without a container to the new service that has that container's name.
+    pub fn follow_moves(&mut self, containers: &[Container]) {
+        let mut moved = Vec::new();
+        for container in containers.iter().filter(|container| !container.is_one_off()) {
+            let key = container.key();
+            if !self.identities.contains_key(&key)
+                && let Some(old) = self.key_of(container.runtime, &container.name).cloned()
+                && containers.iter().all(|other| other.key() != old)
+            {
+                self.change_key(&old, &key);
+                moved.push(container);
+            }
+        }
+
+        // A choice about the old project as a whole does not cover the new one, and an earlier `--undo` of the new
+        // project was not about this service.
+        for container in moved {
+            let key = container.key();
+            let selection = self.selection(container, Group::of(container, containers).owner);
+            if self.urls.contains_key(&key) && matches!(selection, Selection::None | Selection::Excluded) {
+                self.chosen.entry(key).or_default();
+            }
+        }
+    }
+
+    fn change_key(&mut self, old: &str, new: &str) {
+        if self.excludes(old) {
+            self.excluded.insert(new.to_owned());
+        }
+        self.excluded.remove(old);
+
+        move_entry(&mut self.chosen, old, new);
+        move_entry(&mut self.excluded_ports, old, new);
+        move_entry(&mut self.containers, old, new);
+        move_entry(&mut self.identities, old, new);
+        move_entry(&mut self.names, old, new);
+        move_entry(&mut self.history, old, new);
+        move_entry(&mut self.urls, old, new);
+        move_entry(&mut self.sidecars, old, new);
+    }
+
+    /// Returns the key of the service whose latest container has this `runtime` and `name`.
+    pub(crate) fn key_of(&self, runtime: Runtime, name: &str) -> Option<&String> {
+        let (key, _) = self.identities.iter().find(|(_, known)| known.runtime == runtime && known.name == name)?;
+        Some(key)
+    }
+
+    /// Returns whether the endpoint of `target` still has the key that its service had before a move.
+    pub(crate) fn has_moved(&self, target: &Target) -> bool {
+        !self.identities.contains_key(&target.exposed.service)
+            && target.exposed.runtime.is_some_and(|runtime| self.key_of(runtime, target.name()).is_some())
+    }
+
+    /// Returns whether the service `key` belongs to another runtime. Docker and Podman can both have a `wiki`.
+    pub(crate) fn is_of_other_runtime(&self, key: &str, runtime: Runtime) -> bool {
+        self.identities.get(key).is_some_and(|known| known.runtime != runtime)
+    }
+
+    /// Records the containers of the `services` that are exposed, have been, or were left out.
+    pub(crate) fn remember_identities(&mut self, services: &[Service]) {
+        for Service { container, decision, is_left_out, .. } in services {
+            let key = container.key();
+            let has_records = *decision == Decision::Expose || *is_left_out || self.identities.contains_key(&key);
+            if !has_records || container.is_one_off() || self.has_other_container(container, services) {
+                continue;
+            }
+
+            let identity =
+                Identity { runtime: container.runtime, name: container.name.clone(), id: container.id.clone() };
+            self.identities.retain(|_, other| other.runtime != identity.runtime || other.name != identity.name);
+            self.identities.insert(key, identity);
+        }
+    }
+
+    /// Returns whether the recorded container of a service still exists beside `container`, as that of a replica does.
+    fn has_other_container(&self, container: &Container, services: &[Service]) -> bool {
+        let Some(known) = self.identities.get(&container.key()) else { return false };
+        let is_recorded = |other: &Container| other.runtime == known.runtime && other.name == known.name;
+        !is_recorded(container) && services.iter().any(|service| is_recorded(&service.container))
+    }
+}
+
+fn move_entry<T>(records: &mut BTreeMap<String, T>, old: &str, new: &str) {
+    if let Some(record) = records.remove(old) {
+        records.insert(new.to_owned(), record);
+    }
+}
