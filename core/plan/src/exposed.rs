@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::IpNet;
 use model::{Endpoint, MacAddr, Network, RouteSettings};
 
 use crate::endpoint::{self, default_route};
@@ -32,7 +33,8 @@ const ENDPOINT_PREFIX: &str = "url";
 /// The tag of both ends of the veth pair. Endpoint tags are odd, so this cannot be one.
 pub const TAG: LinkTag = LinkTag(0x746c_7870);
 
-const HOST_MAC: MacAddr = MacAddr([0x02, 0x74, 0x6c, 0x78, 0x70, 0x01]);
+/// The destination of the frames that the namespace hands to the host. They keep it when they arrive on the parent.
+pub const HOST_MAC: MacAddr = MacAddr([0x02, 0x74, 0x6c, 0x78, 0x70, 0x01]);
 /// The source of the frames that the namespace hands to the host.
 pub(crate) const INNER_MAC: MacAddr = MacAddr([0x02, 0x74, 0x6c, 0x78, 0x70, 0x02]);
 
@@ -160,6 +162,23 @@ pub fn inner_routing(network: &Network, endpoints: &[Endpoint], links: &[Observe
     ops
 }
 
+/// Returns whether the host is without the address of its old URLs, and has no other in its place, as while a switch
+/// restarts. `previous` and `current` are its IPv4 addresses on the parent, and `lan` has the exposed addresses'
+/// subnets.
+pub fn awaits_address(previous: &[IpAddr], current: &[IpAddr], lan: &[IpNet]) -> bool {
+    let is_on_lan = |address: &IpAddr| lan.iter().any(|subnet| subnet.contains(address));
+    let was_on_lan = previous.iter().any(is_on_lan);
+    for address in current {
+        // Some DHCP clients take a link-local address until their server returns.
+        let is_fallback = matches!(address, IpAddr::V4(address) if address.is_link_local());
+        let is_secondary = was_on_lan && previous.contains(address);
+        if is_on_lan(address) || !(is_fallback || is_secondary) {
+            return false;
+        }
+    }
+    true
+}
+
 /// Returns the mark that selects the interface of `address` in the namespace.
 pub(crate) fn reply_mark(address: Ipv4Addr) -> u32 {
     address.to_bits()
@@ -184,4 +203,27 @@ fn routes_to_peer(link: u32) -> [Op; 2] {
 fn put_route(link: u32, table: u32, route: &Route) -> Op {
     let settings = RouteSettings { table: Some(table), ..route.settings };
     Op::PutRoute(link, Route { settings, ..Route::new(route.destination, route.via) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_awaits_its_address_until_another_replaces_it() {
+        let parse = |list: &str| Vec::from_iter(list.split_whitespace().map(|it| it.parse::<IpAddr>().unwrap()));
+        let lan = ["192.168.1.0/24".parse().unwrap()];
+        for (previous, current, expected) in [
+            ("192.168.1.10", "", true),
+            ("", "", true),
+            ("192.168.1.10", "169.254.7.7", true),
+            ("192.168.1.10 10.0.0.5", "10.0.0.5", true),
+            ("192.168.1.10", "192.168.1.10", false),
+            ("192.168.1.10 192.168.1.11", "192.168.1.11", false),
+            ("192.168.1.10", "10.0.0.5", false),
+            ("10.0.0.4 10.0.0.5", "10.0.0.5", false),
+        ] {
+            assert_eq!(awaits_address(&parse(previous), &parse(current), &lan), expected, "{previous} to {current}");
+        }
+    }
 }

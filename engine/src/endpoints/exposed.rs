@@ -10,6 +10,7 @@ use ledger::{Holder, Input};
 use model::mdns::MdnsStatus;
 use model::view::EndpointView;
 use model::{Endpoint, EndpointId, ErrorCode, LinkName, Name, Network, NetworkId};
+use plan::nft::exposed::ExposedRules;
 use store::Txn;
 
 use crate::addresses::{claims, slots};
@@ -107,6 +108,7 @@ impl<'a> Exposed<'a> {
         let registry = self.cx.registry.lock();
         let Some(network) = registry.networks.named(network) else { return lan };
         lan.network = Some(network.id.clone());
+        lan.addresses.extend(awaited_addresses(&registry.endpoints.on(&network.id), &lan.addresses));
         for endpoint in registry.endpoints.on(&network.id).into_iter().filter(|it| it.exposed.is_none()) {
             lan.endpoints.push(endpoint.clone());
             lan.containers.extend(endpoint.container.id.as_ref().map(Name::to_string));
@@ -134,6 +136,11 @@ impl<'a> Exposed<'a> {
             self.managers.deliver_changes(self.cx);
         }
         Ok(())
+    }
+
+    /// Returns where the exposed addresses lead, or `None` if no rules are installed.
+    pub fn rules(self) -> Option<ExposedRules> {
+        self.managers.exposed.rules()
     }
 
     /// Lists the exposed endpoints, except those being attached or detached.
@@ -243,6 +250,20 @@ impl<'a> Exposed<'a> {
         claims::flush_or_defer(self.cx);
         self.managers.dhcp.release_ended(self.cx);
     }
+}
+
+/// Returns the host's addresses to which the ports of exposed `endpoints` are bound, if none of its `current` addresses
+/// is on their LAN. Such ports would otherwise count as private, and lose their URLs whenever the link flaps.
+fn awaited_addresses(endpoints: &[&Endpoint], current: &BTreeSet<IpAddr>) -> Vec<IpAddr> {
+    let mut awaited = Vec::new();
+    for endpoint in endpoints {
+        let Some(target) = &endpoint.exposed else { continue };
+        let mut subnets = endpoint.ep_iface.addresses();
+        if !subnets.any(|subnet| current.iter().any(|address| subnet.contains(address))) {
+            awaited.extend(target.forwards.iter().filter_map(|forward| forward.host_address).map(IpAddr::V4));
+        }
+    }
+    awaited
 }
 
 /// Returns the idle addresses of exposed services, as claim keys.

@@ -64,7 +64,7 @@ impl Managers {
         let host_access = Arc::new(HostAccessManager::new(Arc::clone(&probe)));
         let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&board), Arc::clone(&host_access)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
-        let exposed = Arc::new(ExposedManager::default());
+        let exposed = Arc::new(ExposedManager::new(Arc::clone(&host_access)));
         let floating = Arc::new(FloatingManager::default());
         let guard = Arc::new(GuardManager::new(dhcp.clone()));
         let egress = Arc::new(EgressManager::default());

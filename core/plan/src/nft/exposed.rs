@@ -7,9 +7,15 @@ use model::{FindingCode, Forward, MacAddr, PortProtocol};
 
 use super::element::Field;
 use super::{Element, InterfaceName, Table, Text};
+use crate::Neighbor;
 use crate::exposed::{INNER_MAC, MARK, TAG, reply_mark};
 
 const NAME: &str = "trunkline-expose";
+
+/// The comment of the rule that drops a client whose replies the host would not send to the LAN.
+pub const IMPOSTOR_COMMENT: &str = "the host routes this client elsewhere";
+/// The comment of the rule that drops the [isolated](Siblings::isolated) containers.
+pub const ISOLATED_COMMENT: &str = "no host access on this network";
 
 /// The conntrack zone of the requests that come from the namespace.
 const LAN_ZONE: u16 = 0x746c;
@@ -23,9 +29,19 @@ const SET_MARK: &str = "ip daddr ${address} ct mark set ${value}";
 
 const REQUEST: &str = r"
     ip daddr ${address} ${protocol} dport ${ports} ct original zone set ${zone} ip daddr set ${host} \
-        ${set_port} accept";
+        ${set_port} goto rewritten";
 
 const REPLY: &str = "ct original zone ${zone} meta l4proto ${protocol} ip saddr set ${address} ${set_port} accept";
+
+/// The IPv4 addresses of the host's containers that share the parent and the subnet of the exposed addresses. The
+/// kernel keeps them from the parent's own address, so they must not count as devices on the LAN.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Siblings {
+    /// Those that reach the host through the host-access interface of the exposed addresses' network.
+    pub admitted: BTreeSet<Neighbor>,
+    /// All others.
+    pub isolated: BTreeSet<IpAddr>,
+}
 
 /// The inputs to both tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,9 +50,10 @@ pub struct ExposedRules {
     pub forwards: Vec<(Ipv4Addr, Forward)>,
     /// The MAC addresses of the exposed endpoints.
     pub macs: Vec<MacAddr>,
-    /// The IPv4 addresses of the host's other endpoints on the network.
-    pub siblings: Vec<IpAddr>,
-    /// The host's IPv4 addresses on the parent, starting with the one in the old URLs.
+    /// The host's containers on the same parent.
+    pub siblings: Siblings,
+    /// The host's IPv4 addresses on the parent, starting with the one in the old URLs. While that one is missing,
+    /// these are the last known addresses.
     pub host_addresses: Vec<IpAddr>,
     /// The interfaces through which the host reaches the LAN.
     pub lan_links: Vec<InterfaceName>,
@@ -55,7 +72,7 @@ impl ExposedRules {
         Some(SocketAddr::new(self.host_of(forward)?, forward.host_port.checked_add(asked.port() - forward.port)?))
     }
 
-    /// Returns `None` for an address that the host has lost, which may now be another machine's.
+    /// Returns `None` for an address that the host has replaced, which may now be another machine's.
     fn host_of(&self, forward: &Forward) -> Option<IpAddr> {
         self.host_addresses.iter().copied().find(|own| forward.host_address.is_none_or(|named| named == *own))
     }
@@ -83,12 +100,19 @@ pub fn inner(rules: &ExposedRules) -> Table {
     let text = Text::new(include_str!("exposed.nft"))
         .with("marks", Text::from_iter(addresses.into_iter().map(mark)))
         .with("tag", TAG.0)
+        .with("isolated_comment", ISOLATED_COMMENT)
         .with("mark", MARK)
         .with("host_addresses", rules.host_addresses.clone())
         .with("translations", rules.translations());
 
-    let elements = rules.siblings.iter().map(|address| Element::new("siblings", [Field::Address(*address)])).collect();
-    Table { elements, ..Table::new(Text::new(NAME), FindingCode::ConfigurationDrift, text) }
+    let mut table = Table::new(Text::new(NAME), FindingCode::ConfigurationDrift, text);
+    for sibling in &rules.siblings.admitted {
+        table.elements.insert(Element::new("siblings", [Field::Mac(sibling.mac), Field::Address(sibling.address)]));
+    }
+    for address in &rules.siblings.isolated {
+        table.elements.insert(Element::new("isolated", [Field::Address(*address)]));
+    }
+    table
 }
 
 /// Builds the host's table.
@@ -100,6 +124,8 @@ pub fn host(rules: &ExposedRules) -> Table {
     };
     let text = Text::from_iter([Text::new(include_str!("exposed_host.nft")), local])
         .with("lan_zone", LAN_ZONE)
+        .with("impostor_comment", IMPOSTOR_COMMENT)
+        .with("host_addresses", rules.host_addresses.clone())
         .with("mark", MARK)
         .with("lan_links", Vec::from_iter(&rules.lan_links));
 

@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use kernel::{Error, Netns, SandboxPath};
 use model::{Driver, Endpoint, Network};
 use plan::exposed::TAG;
 use plan::nft::InterfaceName;
-use plan::nft::exposed::ExposedRules;
+use plan::nft::exposed::{ExposedRules, Siblings};
 use plan::shaping::{Change, Shaper};
 use plan::{LinkInfo, LinkPlan, Op};
 
@@ -26,18 +27,10 @@ pub(super) struct Layout {
 }
 
 /// Returns the network of the endpoints in `namespace`. While they move to another one, the newest decides.
-fn network_of<'a>(registry: &'a Registry, namespace: &SandboxPath) -> Option<&'a Network> {
+pub(super) fn network_of<'a>(registry: &'a Registry, namespace: &SandboxPath) -> Option<&'a Network> {
     let inside = registry.endpoints.inside(&namespace.id);
     let newest = inside.into_iter().filter(|endpoint| endpoint.exposed.is_some()).max_by_key(|it| it.created)?;
     registry.networks.get(&newest.network)
-}
-
-/// Returns the IPv4 addresses of the local containers on the network of the endpoints in `namespace`.
-pub(super) fn siblings(cx: &Context, namespace: &SandboxPath) -> Vec<IpAddr> {
-    let registry = cx.registry.lock();
-    let Some(network) = network_of(&registry, namespace) else { return Vec::new() };
-    let containers = registry.endpoints.on(&network.id).into_iter().filter(|endpoint| endpoint.exposed.is_none());
-    containers.flat_map(|endpoint| endpoint.ips(network)).filter(IpAddr::is_ipv4).collect()
 }
 
 impl Layout {
@@ -61,9 +54,9 @@ impl Layout {
     }
 
     /// Returns the inputs to the nftables tables.
-    pub(super) fn rules(&self, cx: &Context) -> Result<ExposedRules, Error> {
+    pub(super) fn rules(&self, cx: &Context, siblings: Siblings) -> Result<ExposedRules, Error> {
         let mut rules = ExposedRules {
-            siblings: siblings(cx, &self.namespace),
+            siblings,
             can_rewrite: cx.kernel.can_rewrite_packets(),
             ..ExposedRules::default()
         };
@@ -94,8 +87,13 @@ impl Layout {
         Ok(rules)
     }
 
+    /// Returns the subnet of each exposed address.
+    pub(super) fn subnets(&self) -> Vec<IpNet> {
+        self.endpoints.iter().flat_map(|endpoint| endpoint.ep_iface.addresses()).collect()
+    }
+
     fn is_on_lan(&self, address: IpAddr) -> bool {
-        self.endpoints.iter().flat_map(|endpoint| endpoint.ep_iface.addresses()).any(|own| own.contains(&address))
+        self.subnets().iter().any(|subnet| subnet.contains(&address))
     }
 
     /// Creates or repairs the veth pair, its redirect, and the routing on both sides.

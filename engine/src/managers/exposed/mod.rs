@@ -3,33 +3,33 @@
 //! The namespace exists while it has an endpoint or is about to get one. It is created first and removed last, so its
 //! file also tells a new daemon that there may be something to clean up.
 
+mod hooks;
 mod layout;
+mod siblings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kernel::{KernelEvent, Netns, SandboxPath, flows};
-use model::view::Finding;
-use model::{Attachment, Container, Endpoint, FindingCode, Network, Subject};
+use kernel::{Netns, SandboxPath, flows};
+use model::{Attachment, Container};
 use parking_lot::Mutex;
-use plan::exposed::{HOST_LINK, TAG};
-use plan::nft::exposed::{self as tables, ExposedRules};
-use plan::{LinkTag, Op};
+use plan::Op;
+use plan::exposed::TAG;
+use plan::nft::exposed::{self as tables, ExposedRules, Siblings};
 
 use self::layout::Layout;
+use crate::Error;
 use crate::context::Context;
-use crate::findings::AUTO_REPAIR_HINT;
 use crate::interfaces::namespaces;
-use crate::managers::{Manager, Repair};
+use crate::managers::host_access::HostAccessManager;
 use crate::nftables::Owner;
-use crate::registry::change::Change;
-use crate::{Error, findings};
 
 /// How long a runtime may take from asking for a container's address to attaching it.
 const JOIN_TIME: Duration = Duration::from_secs(5);
 
-#[derive(Default)]
 pub(crate) struct ExposedManager {
+    host_access: Arc<HostAccessManager>,
     /// Held while the kernel is read and changed. Taken before the registry lock.
     state: Mutex<State>,
     /// When each container's runtime took over its address, by the container's ID.
@@ -50,6 +50,10 @@ fn failed(error: kernel::Error) -> Error {
 }
 
 impl ExposedManager {
+    pub(crate) fn new(host_access: Arc<HostAccessManager>) -> Self {
+        Self { host_access, state: Mutex::default(), joining: Mutex::default() }
+    }
+
     /// Calls `attach` with the namespace, which stays at least until it returns.
     pub(crate) fn with_namespace(
         &self,
@@ -88,7 +92,29 @@ impl ExposedManager {
 
     /// Makes the namespace and the host match the exposed endpoints.
     pub(crate) fn converge(&self, cx: &Context) -> Result<(), Error> {
-        self.state.lock().converge(cx).map_err(failed)
+        self.state.lock().converge(cx, &self.host_access).map_err(failed)
+    }
+
+    /// Returns the contents of the installed tables.
+    pub(crate) fn rules(&self) -> Option<ExposedRules> {
+        self.state.lock().rules.clone()
+    }
+
+    /// Follows the addresses of the containers on the same parent. Audits retry after a failure.
+    fn follow_siblings(&self, cx: &Context) {
+        let mut state = self.state.lock();
+        let State { namespace: Some(namespace), rules: Some(rules), .. } = &mut *state else { return };
+        let siblings = siblings::list(cx, &self.host_access, namespace);
+        if siblings == rules.siblings {
+            return;
+        }
+
+        rules.siblings = siblings;
+        let pinned = siblings::pin(cx, namespace, &rules.siblings);
+        let installed = cx.nftables.set(&Owner::Exposed, &Netns::Sandbox(namespace.clone()), tables::inner(rules));
+        if let Err(error) = pinned.and(installed) {
+            tracing::debug!(%error, "failed to update the neighbors of the exposed addresses; will retry");
+        }
     }
 
     /// Audits retry after a failure, and `check` reports it.
@@ -100,7 +126,7 @@ impl ExposedManager {
 }
 
 impl State {
-    fn converge(&mut self, cx: &Context) -> Result<(), kernel::Error> {
+    fn converge(&mut self, cx: &Context, host_access: &HostAccessManager) -> Result<(), kernel::Error> {
         let Some(namespace) = self.namespace.clone() else { return Ok(()) };
         if !cx.kernel.sandbox_exists(&namespace)? {
             return self.remove(cx, &namespace);
@@ -111,13 +137,30 @@ impl State {
             return if may_be_needed { Ok(()) } else { self.remove(cx, &namespace) };
         };
 
+        let siblings = siblings::list(cx, host_access, &namespace);
+        let mut pinned = siblings::pin(cx, &namespace, &siblings);
+        if pinned.is_err() {
+            // Another thread may have just detached one of the interfaces.
+            pinned = siblings::pin(cx, &namespace, &siblings);
+        }
+
         // The tables also close ports, which must not depend on the other steps.
-        let installed = self.install_tables(cx, &layout);
-        layout.connect(cx).and(installed)
+        let installed = self.install_tables(cx, &layout, siblings);
+        layout.connect(cx).and(installed).and(pinned)
     }
 
-    fn install_tables(&mut self, cx: &Context, layout: &Layout) -> Result<(), kernel::Error> {
-        let rules = layout.rules(cx)?;
+    fn install_tables(&mut self, cx: &Context, layout: &Layout, siblings: Siblings) -> Result<(), kernel::Error> {
+        let mut rules = layout.rules(cx, siblings)?;
+        let known = self.rules.as_ref().map(|rules| rules.host_addresses.clone()).unwrap_or_default();
+        // The host usually gets the same address back, and open connections need their translations until then.
+        if plan::exposed::awaits_address(&known, &rules.host_addresses, &layout.subnets()) {
+            if known.is_empty() {
+                // The daemon has just started, so only the kernel's tables still have that address.
+                return Ok(());
+            }
+            rules.host_addresses = known;
+        }
+
         let previous = self.rules.take();
         let on_host = cx.nftables.set(&Owner::Host, &Netns::Host, tables::host(&rules));
         let was_missing = cx.nftables.set(&Owner::Exposed, &layout.netns(), tables::inner(&rules))?;
@@ -143,114 +186,4 @@ impl State {
         self.rules = None;
         Ok(())
     }
-}
-
-impl Manager for ExposedManager {
-    fn recover(&self, cx: &Context) -> Result<(), Error> {
-        let path = namespaces::exposed_path(cx);
-        let recorded = cx.registry.lock().endpoints.values().find(|it| it.exposed.is_some()).cloned();
-        // If the namespace was deleted, the host still has its rules.
-        let id = cx.kernel.namespace(&path).ok().or(recorded.map(|endpoint| endpoint.attachment.namespace));
-        let Some(id) = id else { return Ok(()) };
-
-        let namespace = SandboxPath { path, id };
-        if let Err(error) = delete_unrecorded_links(cx, &namespace) {
-            tracing::debug!(%error, "failed to look for exposed addresses without a record");
-        }
-        self.state.lock().namespace = Some(namespace);
-        Ok(())
-    }
-
-    fn activate(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if endpoint.exposed.is_none() {
-            return Ok(());
-        }
-        self.converge(cx)
-    }
-
-    fn on_attached(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) {
-        self.on_changes(cx, &[Change::LocalEndpoint(endpoint.id.clone())]);
-    }
-
-    fn teardown(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if endpoint.exposed.is_some() {
-            self.refresh(cx);
-        }
-        Ok(())
-    }
-
-    /// Follows the addresses of the other containers on the network.
-    fn on_changes(&self, cx: &Context, changes: &[Change]) {
-        if !changes.iter().any(|change| matches!(change, Change::LocalEndpoint(_))) {
-            return;
-        }
-        let mut state = self.state.lock();
-        let State { namespace: Some(namespace), rules: Some(rules), .. } = &mut *state else { return };
-        let siblings = layout::siblings(cx, namespace);
-        if siblings == rules.siblings {
-            return;
-        }
-
-        rules.siblings = siblings;
-        if let Err(error) = cx.nftables.set(&Owner::Exposed, &Netns::Sandbox(namespace.clone()), tables::inner(rules)) {
-            tracing::debug!(%error, "failed to update the table of the exposed addresses; will retry");
-        }
-    }
-
-    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
-        let is_affected = match event {
-            KernelEvent::AddressesChanged | KernelEvent::RoutingRulesChanged => true,
-            KernelEvent::LinkChanged(link) => link.has_tag(TAG),
-            KernelEvent::LinkGone { name, .. } => name == HOST_LINK,
-            KernelEvent::SandboxChanged(id) => {
-                cx.registry.lock().endpoints.inside(id).iter().any(|endpoint| endpoint.exposed.is_some())
-            }
-            _ => false,
-        };
-        if is_affected {
-            self.refresh(cx);
-        }
-        Vec::new()
-    }
-
-    fn reconcile(&self, cx: &Context) {
-        cx.nftables.repair(&Owner::Exposed);
-        self.refresh(cx);
-    }
-
-    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        let state = self.state.lock();
-        let Some(namespace) = state.namespace.as_ref().filter(|_| state.attaches == 0) else { return Ok(Vec::new()) };
-        let Some(layout) = Layout::read(cx, namespace).map_err(failed)? else { return Ok(Vec::new()) };
-
-        let problems = cx.nftables.check(&Owner::Exposed);
-        let mut found = Vec::from_iter(problems.into_iter().map(|it| it.into_finding(Subject::Link, HOST_LINK)));
-        let change = match layout.drift(cx) {
-            Ok((ops, _)) if !ops.is_empty() => findings::changes(&ops),
-            Ok((_, filters)) if !filters.is_empty() => "its redirect to the parent interface is missing".to_owned(),
-            Err(error) if !error.is_namespace_gone() => return Err(failed(error)),
-            _ => return Ok(found),
-        };
-        let message = format!("exposed services are cut off from the host: {change}; hint: {AUTO_REPAIR_HINT}");
-        found.push(Finding::new(FindingCode::ConfigurationDrift, Subject::Link, HOST_LINK, message));
-        Ok(found)
-    }
-}
-
-/// Deletes the interfaces that a lost or restored store has left behind. They have the MAC addresses that their
-/// services are about to get again.
-fn delete_unrecorded_links(cx: &Context, namespace: &SandboxPath) -> Result<(), kernel::Error> {
-    let netns = Netns::Sandbox(namespace.clone());
-    for link in cx.kernel.observe(&netns, None)? {
-        let tag = LinkTag(link.info.group);
-        let registry = cx.registry.lock();
-        let is_known = registry.endpoints.inside(&namespace.id).iter().any(|it| LinkTag::of(it.id.as_str()) == tag);
-        let is_unrecorded = !is_known && !registry.sync.first_pending();
-        drop(registry);
-
-        if is_unrecorded && link.info.lower_elsewhere && tag != TAG {
-            cx.kernel.apply(&netns, tag, &[Op::DelLink])?;
-        }
-    }
-    Ok(())
 }

@@ -146,6 +146,11 @@ impl HostAccessManager {
         !self.interface_of(endpoint).learned.is_empty()
     }
 
+    /// Returns the MAC address at which the host reaches the endpoint.
+    pub(crate) fn mac_of(&self, endpoint: &Endpoint) -> Option<MacAddr> {
+        self.interface_of(endpoint).mac
+    }
+
     fn interface_of(&self, endpoint: &Endpoint) -> Interface {
         self.interfaces.lock().get(&endpoint.id).cloned().unwrap_or_else(|| Interface::assigned(endpoint))
     }

@@ -113,7 +113,7 @@ pub(crate) fn joins_at_creation(cx: &Context, network: &Network) -> bool {
 }
 
 /// Returns whether the host reaches `network` through a macvlan interface on its parent.
-fn uses_macvlan(network: &Network) -> bool {
+pub(crate) fn uses_macvlan(network: &Network) -> bool {
     network.settings.host_access && !network.settings.driver.is_overlay()
 }
 
