@@ -33,7 +33,8 @@ pub struct Flags {
     /// PEM file with the certificate's private key
     #[arg(long, env = "TRUNKLINE_WEB_TLS_KEY", hide_env_values = true, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Directory in which to keep the self-signed certificate. Without it, each start creates a new one
+    /// Directory in which to keep the self-signed certificate [default: `/var/lib/trunkline-web` for root, otherwise
+    /// `~/.local/state/trunkline-web`]
     #[arg(long, env = "TRUNKLINE_WEB_STATE_DIR", hide_env_values = true, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
     /// Directory with the page's files [default: `web` or `../share/trunkline/web`, relative to this binary]

@@ -1,10 +1,10 @@
 //! Loads the server's certificate, or creates a self-signed one.
 
 use std::fmt::Display;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -19,6 +19,9 @@ use crate::error::Error;
 
 /// Name of the file with the self-signed certificate and its key.
 const FILE_NAME: &str = "self-signed.pem";
+
+/// Root's default directory. `trunkline-web.service` uses it too, so a bookmark survives the move to the service.
+const SYSTEM_STATE_DIR: &str = "/var/lib/trunkline-web";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -50,7 +53,7 @@ impl Identity {
             return Ok(None);
         }
 
-        let saved = flags.state_dir.as_ref().map(|directory| directory.join(FILE_NAME));
+        let saved = flags.state_dir.clone().or_else(default_state_dir).map(|directory| directory.join(FILE_NAME));
         if let Some(identity) = saved.as_deref().and_then(Self::restore) {
             return Ok(Some(identity));
         }
@@ -60,15 +63,20 @@ impl Identity {
             names.push(flags.listen.ip().to_string());
         }
         let pem = self_signed(names).map_err(tls_error)?;
-        if let Some(path) = &saved {
-            save(path, &pem).map_err(Error::file("write", path))?;
+        if let Some(path) = &saved
+            && let Err(error) = save(path, &pem).map_err(Error::file("write", path))
+        {
+            if flags.state_dir.is_some() {
+                return Err(error);
+            }
+            tracing::warn!(%error, "the next start will have another certificate; hint: pass a writable --state-dir");
         }
         Self::from_pem(pem.as_bytes(), pem.as_bytes()).map(Some)
     }
 
     /// Loads a saved certificate. Returns `None` if it is missing, damaged or due for renewal.
     fn restore(path: &Path) -> Option<Self> {
-        let metadata = fs::metadata(path).ok()?;
+        let metadata = fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file)?;
         let modified = metadata.modified().ok()?;
         let age = modified.elapsed().unwrap_or_default();
         if age >= DAY * RENEWAL_DAYS {
@@ -92,6 +100,15 @@ impl Identity {
     }
 }
 
+/// Returns where to keep the certificate. With a new one at each start, users would learn to accept the browser's
+/// warning, which is all that keeps their token from a machine that poses as this one.
+fn default_state_dir() -> Option<PathBuf> {
+    if rustix::process::geteuid().is_root() {
+        return Some(SYSTEM_STATE_DIR.into());
+    }
+    Some(std::env::home_dir()?.join(".local/state/trunkline-web"))
+}
+
 fn tls_error(reason: impl Display) -> Error {
     Error::Tls(reason.to_string())
 }
@@ -113,6 +130,10 @@ fn self_signed(names: Vec<String>) -> Result<String, rcgen::Error> {
 }
 
 fn save(path: &Path, pem: &str) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+
     // Creating a new file ensures its mode, and never follows a symbolic link.
     let _ = fs::remove_file(path);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
