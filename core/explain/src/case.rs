@@ -7,6 +7,8 @@ use std::ops::Range;
 
 use model::{HostId, MacAddr};
 
+use crate::containers::unknown::UnknownRuntime;
+use crate::runtime::Silence;
 use crate::inventory::{Inventory, Site};
 use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
@@ -28,8 +30,8 @@ pub(crate) struct Case<'a> {
     pub(crate) redirect: RefCell<Option<(Url, Step)>>,
     /// The hosts that failed to answer, with the reason. They are not asked again.
     uninspected: RefCell<BTreeMap<HostId, String>>,
-    /// The latest runtime that failed to answer, as a clause. Its host's other answers remain valid.
-    pub(crate) silent_runtime: RefCell<Option<String>>,
+    /// A runtime that could not be asked. Its host's other answers remain valid.
+    unknown_runtime: RefCell<Option<UnknownRuntime>>,
     /// The answers to lookups that several steps need.
     remembered: RefCell<Vec<(Site, Action, Option<Answer>)>>,
 }
@@ -43,7 +45,7 @@ impl<'a> Case<'a> {
             is_from_lan: false,
             redirect: RefCell::default(),
             uninspected: RefCell::default(),
-            silent_runtime: RefCell::default(),
+            unknown_runtime: RefCell::default(),
             remembered: RefCell::default(),
         }
     }
@@ -68,6 +70,19 @@ impl<'a> Case<'a> {
 
     pub(crate) fn give_up(&self, host: &HostId, reason: String) {
         self.uninspected.borrow_mut().entry(host.clone()).or_insert(reason);
+    }
+
+    /// Remembers a silent runtime. A slow one takes precedence, because it is certainly in use.
+    pub(crate) fn record_silence(&self, host: &HostId, silence: Silence) {
+        let runtime = UnknownRuntime { silence, host: self.inventory.host_name(host) };
+        let mut known = self.unknown_runtime.borrow_mut();
+        if known.is_none() || runtime.is_slow() {
+            *known = Some(runtime);
+        }
+    }
+
+    pub(crate) fn unknown_runtime(&self) -> Option<UnknownRuntime> {
+        self.unknown_runtime.borrow().clone()
     }
 
     pub(crate) fn is_inspected(&self, host: &HostId) -> bool {

@@ -207,10 +207,7 @@ impl<'a> Search<'a, '_> {
 
         Ok(Destination::Missing(match resolution {
             Resolution::Found(addresses, step) => return self.resolved(&addresses, &step, named),
-            Resolution::Failed(step) => {
-                let silence = case.silent_runtime.take();
-                vec![step.notes(silence.map(|silence| format!("A container may have that name, but {silence}")))]
-            }
+            Resolution::Failed(step) => vec![step],
             Resolution::Silent(server, step) if source.site.is_none() => match lan::former_owner(case, server) {
                 Some(stopped) => vec![stopped.note(step.summary)],
                 None => vec![step],

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::case::Case;
+use crate::containers::unknown::UnknownRuntime;
 use crate::containers::{self, Found, ports};
 use crate::destination::{Candidate, Destination, Search, find_owner, validate};
 use crate::floating::Floating;
@@ -217,16 +218,20 @@ fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAd
         None => choose_source(case, name, &containers::search(case, this, name))?,
     };
 
-    if side.is_none()
-        && let Some(silence) = case.silent_runtime.take()
-    {
-        let hint = "try again, or restart the runtime";
-        return Err(Error::RuntimeSilent(format!("failed to look up source {name:?}: {silence}; hint: {hint}")));
-    }
+    Ok((side.ok_or_else(|| missing_source(case, name))?, None))
+}
 
+fn missing_source(case: &Case<'_>, name: &str) -> Error {
     let hint = "use the name of a container or a host, `host` or an IP address";
-    let side = side.ok_or_else(|| Error::NotFound(format!("source {name:?} not found; hint: {hint}")))?;
-    Ok((side, None))
+    match case.unknown_runtime() {
+        Some(runtime) if runtime.is_slow() => runtime.error(name),
+        Some(UnknownRuntime { silence, host }) => Error::NotFound(format!(
+            "source {name:?} not found, but on {host}, {}; hint: if it is one of them, {}; otherwise, {hint}",
+            silence.problem(),
+            silence.hint()
+        )),
+        None => Error::NotFound(format!("source {name:?} not found; hint: {hint}")),
+    }
 }
 
 /// Replaces an exposed address, which only replies, with its container or its host.
@@ -242,7 +247,10 @@ fn without_exposed<'a>(case: &Case<'a>, source: Side<'a>, from: Option<IpAddr>) 
     match containers::details(case, &source) {
         Some(found) => Ok(found.side(case)),
         None if exposed.runtime().is_none() => Ok(case.inventory.host(&exposed.host)),
-        None => Err(Error::NotFound(format!("container {} not found; hint: check that it is running", source.name))),
+        None => Err(match case.unknown_runtime() {
+            Some(runtime) => runtime.error(&source.name),
+            None => Error::NotFound(format!("container {} not found; hint: check that it is running", source.name)),
+        }),
     }
 }
 

@@ -23,8 +23,8 @@ const TABLE_PREFIXES: [&str; 2] = ["trunkline-policy", "trunkline-docker-ports"]
 const MAX_LISTED: usize = 5;
 
 const IPPROTO_ICMP: u8 = 1;
-const IPPROTO_TCP: u8 = 6;
-const IPPROTO_UDP: u8 = 17;
+pub(crate) const IPPROTO_TCP: u8 = 6;
+pub(crate) const IPPROTO_UDP: u8 = 17;
 const IPPROTO_ICMPV6: u8 = 58;
 
 /// The verdict of the policies at one end of a request.
@@ -197,7 +197,7 @@ pub fn allows_ping(inventory: &Inventory, endpoint: &EndpointView, direction: Di
 }
 
 /// Evaluates a packet of `endpoint` against the policies of all endpoints that share the port that it passes.
-fn evaluate_port<'a>(inventory: &'a Inventory, endpoint: &EndpointView, packet: &Packet<'_>) -> Verdict<'a> {
+pub(crate) fn evaluate_port<'a>(inventory: &'a Inventory, endpoint: &EndpointView, packet: &Packet<'_>) -> Verdict<'a> {
     let compiled = &inventory.policies;
     let mut verdict = evaluate(compiled.policies(), compiled.subnets(), packet);
     for sibling in inventory.sharing_egress(endpoint, packet.address) {
@@ -248,7 +248,7 @@ fn unsent_source(leg: &Leg<'_>) -> Option<IpAddr> {
     }
 }
 
-fn identity(endpoint: &EndpointView) -> Identity {
+pub(crate) fn identity(endpoint: &EndpointView) -> Identity {
     let network = endpoint.network.clone();
     if endpoint.identity_unknown {
         return Identity { network, container: None };

@@ -6,11 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use expose::view::{ExposeReport, ExposeRequest};
 use model::view::Finding;
 use model::{HostId, Installation, MacAddr, Timestamp};
+use plan::nft::exposed::ExposedRules;
 use plan::routed::TableRoute;
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Entry, Flow, Route, Space, State, Traced};
-use crate::runtime::{Container, Selector};
+use crate::runtime::{Container, Selector, Silence};
 use crate::{Family, Protocol};
 
 /// Access to the cluster's hosts, the clock and randomness.
@@ -39,6 +40,11 @@ pub trait Observer {
 
     /// Returns the listing of `trunkline expose` on this host.
     fn exposed(&self) -> Option<ExposeReport> {
+        None
+    }
+
+    /// Returns where the exposed addresses of this host lead.
+    fn exposed_rules(&self) -> Option<ExposedRules> {
         None
     }
 
@@ -84,7 +90,7 @@ pub enum Query {
     Collect(u64),
     /// Finds the container that has this address on any of its interfaces. Answer: `Owner`.
     Locate(IpAddr),
-    /// Asks Docker and Podman for containers. Answer: `Containers`.
+    /// Asks Docker and Podman for containers. Answer: `Containers` or `RuntimeSilent`.
     Containers(Selector),
     /// Does something in one namespace.
     In(Space, Action),
@@ -216,6 +222,8 @@ pub enum Answer {
     Owner(Option<Space>),
     /// The matching containers.
     Containers(Vec<Container>),
+    /// No container matches, but a runtime that may have one could not be asked.
+    RuntimeSilent(Silence),
     /// What became of a probe.
     Outcome(Outcome),
     /// What became of the packet on each flow.

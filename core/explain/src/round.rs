@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::HostId;
+use model::{HostId, MacAddr};
 
 use crate::case::Case;
 use crate::inventory::Site;
@@ -154,6 +154,12 @@ fn sanitized(mut state: State) -> State {
 }
 
 impl Interface<'_> {
+    /// Returns whether the interface passes a unicast frame for `mac` to IP. A request for an exposed address is
+    /// redirected to the host's parent interface, and keeps the MAC address of the interface that it came through.
+    pub(crate) fn accepts(self, mac: MacAddr) -> bool {
+        self.link.mac == Some(mac) || (self.site.space == Space::Host && mac == plan::exposed::HOST_MAC)
+    }
+
     pub(crate) fn is(self, other: Interface<'_>) -> bool {
         self.site == other.site && self.link.index == other.link.index
     }

@@ -25,6 +25,46 @@ pub enum Selector {
     Port(PortProtocol, u16),
 }
 
+/// The reason why the containers of a runtime are unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Silence {
+    /// It accepted the request, but did not respond in time.
+    Slow(Runtime),
+    /// Nothing serves its API socket. Its containers can run without that.
+    SocketOff(Runtime),
+}
+
+impl Silence {
+    /// Returns the runtime that is silent.
+    pub fn runtime(self) -> Runtime {
+        let (Self::Slow(runtime) | Self::SocketOff(runtime)) = self;
+        runtime
+    }
+
+    /// Describes the silence as a clause, which starts with the runtime's name.
+    pub fn problem(self) -> String {
+        let product = self.runtime().product_name();
+        match self {
+            Self::Slow(_) => format!("{product} does not respond, so its containers are unknown"),
+            Self::SocketOff(_) => format!("{product}'s API socket is off, so its containers are unknown"),
+        }
+    }
+
+    /// Returns the problem and its hint as one message.
+    pub fn message(self) -> String {
+        model::join_hint(&self.problem(), Some(&self.hint()))
+    }
+
+    /// Returns the next step, in lowercase. It is never a restart, which would stop the containers of a busy Docker.
+    pub fn hint(self) -> String {
+        match self {
+            Self::Slow(runtime) => format!("try again when `{runtime} ps` responds, because it may only be busy"),
+            Self::SocketOff(Runtime::Podman) => "run `systemctl enable --now podman.socket`".to_owned(),
+            Self::SocketOff(runtime) => format!("start {}", runtime.product_name()),
+        }
+    }
+}
+
 /// A container as its runtime describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {

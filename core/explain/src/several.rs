@@ -54,7 +54,7 @@ pub(crate) fn test<'a>(
         results.push(untested(case, candidate, &reason));
     }
 
-    if let Some(report) = browser_fallback(case, &reports, &results) {
+    if let Some(report) = browser_fallback(case, &path.destination.name, &reports, &results) {
         return Ok(Report { addresses: results, ..report });
     }
 
@@ -151,19 +151,28 @@ fn failing_family(results: &[AddressResult]) -> Option<Family> {
     results.iter().any(|result| result.verdict == Some(Verdict::Reachable)).then_some(family)
 }
 
-/// Returns the report for IPv4 with a warning, if a URL fails only over IPv6. Browsers try both (RFC 8305).
-fn browser_fallback(case: &Case<'_>, reports: &[Report], results: &[AddressResult]) -> Option<Report> {
-    if case.url.is_none() || failing_family(results) != Some(Family::Ipv6) {
+/// Returns the report for IPv4, whatever its verdict, if a URL does not connect over IPv6. Browsers try both
+/// (RFC 8305).
+fn browser_fallback(case: &Case<'_>, name: &str, reports: &[Report], results: &[AddressResult]) -> Option<Report> {
+    let (ipv6, ipv4): (Vec<_>, Vec<_>) = results.iter().cloned().partition(|result| result.address.is_ipv6());
+    if case.url.is_none() || ipv6.iter().any(|result| result.verdict.is_some_and(|it| it != Verdict::Unreachable)) {
         return None;
     }
 
+    let is_ipv6 = |report: &&Report| report.destination.address.is_some_and(|address| address.is_ipv6());
+    let mut steps = reports.iter().filter(is_ipv6).flat_map(|report| &report.steps);
+    let failure = steps.find(|step| step.status == Status::Failed)?;
     // They keep a connection that succeeds, whatever the server then responds.
-    let failure = reports.iter().flat_map(|report| &report.steps).find(|step| step.status == Status::Failed)?;
     if failure.kind == StepKind::Process {
         return None;
     }
 
-    let mut report = reports.iter().find(|report| report.verdict == Verdict::Reachable)?.clone();
+    let worst = reports.iter().filter(|report| !is_ipv6(report)).min_by_key(|report| rank(report))?;
+    let mut report = combine(case, name, worst.clone(), ipv4);
+    if matches!(report.verdict, Verdict::Unreachable | Verdict::Unreliable) {
+        return Some(report);
+    }
+
     let summary = format!("Only IPv6 fails, so browsers use IPv4. {}", failure.summary);
     report.summary = format!("{}. Warning: {summary}", report.summary);
     report.steps.push(Step { summary, status: Status::Warning, ..failure.clone() });

@@ -17,6 +17,9 @@ pub(crate) fn report(case: &Case<'_>, path: &Path<'_>, name: &str, Tested { mut 
 
     if let Some(index) = steps.iter().position(|step| step.status == Status::Failed) {
         steps.truncate(index + 1);
+        if let Some(runtime) = case.unknown_runtime() {
+            steps[index] = runtime.qualify(steps[index].clone());
+        }
     } else if let Some(step) = failed_host(case, &path.source) {
         steps = vec![step];
     } else if !verified && !steps.iter().any(is_open) {

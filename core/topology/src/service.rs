@@ -51,6 +51,8 @@ pub enum ServiceState {
     Paused,
     /// Its health check fails.
     Unhealthy,
+    /// It is exposed, and its runtime does not respond or has its socket off.
+    Unknown,
     /// A finding names it.
     Problem,
 }

@@ -16,7 +16,17 @@ export interface Topology {
 export interface Service {
   name: string;
   endpoint: string | null;
-  state: "running" | "not_ready" | "unnamed" | "stopped" | "exited" | "restarting" | "paused" | "unhealthy" | "problem";
+  state:
+    | "running"
+    | "not_ready"
+    | "unnamed"
+    | "stopped"
+    | "exited"
+    | "restarting"
+    | "paused"
+    | "unhealthy"
+    | "unknown"
+    | "problem";
   lan_name: string | null;
   url: string | null;
   address: string | null;

@@ -20,6 +20,7 @@ const STATES: Record<Service["state"], { health: Health; label: string }> = {
   exited: { health: "warning", label: "Exited" },
   restarting: { health: "warning", label: "Restarting" },
   unhealthy: { health: "warning", label: "Unhealthy" },
+  unknown: { health: "warning", label: "Unknown" },
   not_ready: { health: "warning", label: "Not ready" },
   unnamed: { health: "warning", label: "No name" },
   problem: { health: "down", label: "Problem" },

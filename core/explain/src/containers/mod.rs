@@ -1,6 +1,7 @@
 //! Finds containers through their runtimes, and explains why one cannot send or receive at all.
 
 pub(crate) mod ports;
+pub(crate) mod unknown;
 
 use std::net::IpAddr;
 
@@ -35,8 +36,8 @@ pub(crate) fn on_host(case: &Case<'_>, host: &HostId, selector: Selector) -> Vec
 }
 
 fn parse(case: &Case<'_>, host: &HostId, answer: Option<Answer>) -> Vec<Found> {
-    if let Some(Answer::Failed(reason)) = &answer {
-        *case.silent_runtime.borrow_mut() = Some(format!("{reason} on {}", case.inventory.host_name(host)));
+    if let Some(Answer::RuntimeSilent(silence)) = answer {
+        case.record_silence(host, silence);
     }
 
     let Some(Answer::Containers(mut containers)) = answer else { return Vec::new() };

@@ -44,7 +44,7 @@ fn arrival<'a>(leg: &Leg<'a>) -> Option<(Hop<'a>, Interface<'a>)> {
     let hop = *leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.seen.tunnel.is_none())?;
     // With br_netfilter, IP rules apply before the frame appears on the bridge itself.
     let at = hop.at.master().unwrap_or(hop.at);
-    hop.seen.macs.is_none_or(|(_, to)| Some(to) == at.link.mac).then_some((hop, at))
+    hop.seen.macs.is_none_or(|(_, to)| at.accepts(to)).then_some((hop, at))
 }
 
 /// Returns the route that the packet would have taken from the end of its trail.
@@ -111,7 +111,7 @@ pub(super) fn stale_translation(leg: &Leg<'_>) -> Option<Step> {
 }
 
 /// Returns whether an interface is a host's bridge for containers or virtual machines, without a physical port.
-fn is_local_bridge(leg: &Leg<'_>, at: Interface<'_>) -> bool {
+pub(super) fn is_local_bridge(leg: &Leg<'_>, at: Interface<'_>) -> bool {
     let mut ports = leg.round.interfaces_in(at.site).filter(|port| port.link.master == Some(at.link.index));
     at.site.space == Space::Host
         && at.link.kind == "bridge"

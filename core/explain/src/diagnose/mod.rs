@@ -6,12 +6,14 @@
 pub(crate) mod asymmetry;
 mod bridge;
 mod control;
+mod exposed;
 mod firewall;
 mod forwarding;
 mod host;
 pub(crate) mod host_access;
 mod interface;
 mod neighbor;
+mod published;
 mod routed;
 mod routing;
 mod socket;
@@ -60,6 +62,9 @@ impl Leg<'_> {
         let arrived = last.is_some_and(|hop| is_received(hop) && Some(hop.at.site) == self.to.site.as_ref());
         let is_accepted = arrived && last.is_some_and(is_addressee);
 
+        if let Some(step) = exposed::refused(self).or_else(|| published::misrouted(self)) {
+            return Loss::AfterTrail(step);
+        }
         if let Some(step) = forwarding::stale_translation(self) {
             return Loss::AfterTrail(step.with_direction(self.direction));
         }
@@ -78,6 +83,7 @@ impl Leg<'_> {
         }
 
         let found = self.direct_evidence(arrived, is_accepted);
+        let found = found.or_else(|| published::unknown_container(self));
         let found = found.or_else(|| self.indirect_evidence()).or_else(|| forwarding::lost_in_vpn(self));
         let step = found.unwrap_or_else(|| self.last_seen());
         let step = asymmetry::instead_of(self, step);
@@ -191,7 +197,7 @@ impl Leg<'_> {
             let summary = format!("The {packet} never leaves {}", self.from.name);
             return Step::failed(StepKind::Interface, Cause::PacketLost, place, summary)
                 .notes(self.origin.map(|site| self.gaps(site)).unwrap_or_default())
-                .with_fix(format!("Look for eBPF programs and IPsec policies in {}", self.from.name));
+                .with_fix(unknown_cause(&self.from.name));
         };
 
         let source = narrate::socket(hop.seen.source);
@@ -213,7 +219,7 @@ impl Leg<'_> {
             .note(addresses)
             .notes(dropped.map(|at| format!("{} dropped {} packets", case.name_of(at), at.link.dropped)))
             .notes(self.gaps(hop.at.site))
-            .with_fix(format!("Look for eBPF programs, tc actions and IPsec policies in {}", case.name(hop.at.site)))
+            .with_fix(unknown_cause(&case.name(hop.at.site)))
     }
 
     /// Returns the parts of the firewall of `site` that could not be traced.
@@ -225,6 +231,14 @@ impl Leg<'_> {
     fn packet(&self) -> &'static str {
         if self.direction == Direction::Request { "request" } else { "reply" }
     }
+}
+
+/// Returns what stands in place of a fix if nothing explains a loss in the namespace `name`.
+fn unknown_cause(name: &str) -> String {
+    format!(
+        "The cause is unknown. The packet was last seen in {name}, and no route, firewall rule or drop counter that \
+         Trunkline can read there explains its loss"
+    )
 }
 
 /// Tests what a simulated request skips: that only the container has its address, and that the switch passes its
@@ -253,6 +267,6 @@ fn is_received(hop: Hop<'_>) -> bool {
 
 /// Returns whether the packet is addressed to the hop's interface.
 fn is_addressee(hop: Hop<'_>) -> bool {
-    let has_mac = hop.seen.macs.zip(hop.at.link.mac).is_none_or(|((_, to), own)| to == own);
+    let has_mac = hop.at.link.mac.is_none() || hop.seen.macs.is_none_or(|(_, to)| hop.at.accepts(to));
     has_mac && hop.at.has(hop.seen.destination.ip())
 }

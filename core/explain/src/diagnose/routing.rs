@@ -199,7 +199,7 @@ pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -
     }
 }
 
-fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> Step {
+pub(super) fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> Step {
     let case = leg.case;
     let name = leg.case.name(site);
     let path = leg.round.states.get(site).map_or("", |state| &state.path);
@@ -250,7 +250,7 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         return to_child(leg, child);
     }
 
-    if mac.is_some_and(|mac| !mac.is_multicast() && Some(mac) != at.link.mac) {
+    if mac.is_some_and(|mac| !mac.is_multicast() && !at.accepts(mac)) {
         // The frame was only passing by.
         return None;
     }

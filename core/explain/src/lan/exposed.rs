@@ -11,7 +11,7 @@ use crate::observation::Route;
 use crate::path::{Path, Tested};
 use crate::query::Outcome;
 use crate::url::Url;
-use crate::{Cause, Error, Status, Step, StepKind, containers, processes, remedy, step, web};
+use crate::{Cause, Error, Status, Step, StepKind, containers, network_policy, processes, remedy, step, web};
 
 /// How long to wait for the exposed address once the old URL has responded, in milliseconds.
 const WAIT_MS: u32 = 3300;
@@ -64,12 +64,9 @@ impl<'a> Exposed<'a> {
         };
         let mut tested = probe(&mut inner)?;
         if let Some(source) = local_source {
+            tested = self.compare(case, path, source, old, tested);
             let summary = format!("Destination {} becomes {old}", self.asked);
             tested.steps.insert(0, Step::ok(StepKind::Nat, case.place(&self.host), summary));
-            let flow = case.flow(path.protocol, path.from, self.asked);
-            if tested.verified && case.probe(source, flow, WAIT_MS) != Some(Outcome::Completed) {
-                tested = Tested { steps: vec![self.untranslated(case, old)], verified: false };
-            }
         }
         path.from = inner.from;
 
@@ -85,6 +82,37 @@ impl<'a> Exposed<'a> {
         Ok(tested)
     }
 
+    /// Corrects the result for the `old` socket if a probe of the exposed one, from the same `source`, fares otherwise.
+    fn compare(&self, case: &Case<'_>, path: &Path<'_>, source: &Site, old: SocketAddr, tested: Tested) -> Tested {
+        let flow = case.flow(path.protocol, path.from, self.asked);
+        let opens = || case.probe(source, flow, WAIT_MS) == Some(Outcome::Completed);
+        if tested.verified && !opens() {
+            let by_policy = network_policy::predict(case, &path.source, policy::Direction::Egress, flow);
+            let denial = by_policy.filter(|step| step.status == Status::Failed);
+            return Tested { steps: vec![denial.unwrap_or_else(|| self.untranslated(case, old))], verified: false };
+        }
+
+        if tested.steps.iter().any(|step| step.cause == Some(Cause::PolicyDrop)) && opens() {
+            let summary = format!("The egress policy of {} closes {old}, but allows {}", path.source.name, self.asked);
+            let step = Step::ok(StepKind::Firewall, case.place(source), summary).with_status(Status::Warning);
+            let step = step.defer_to_check("Run `trunkline check` to find the rule");
+            return Tested { steps: vec![step], verified: true };
+        }
+        tested
+    }
+
+    /// Returns the host's address in the old URL, unless the host has lost it.
+    fn host_address(&self, case: &Case<'_>, forward: &Forward) -> Option<IpAddr> {
+        if self.host == case.this_host()
+            && let Some(old) = case.observer.exposed_rules().and_then(|rules| rules.target(self.protocol, self.asked))
+        {
+            return (case.route_to(&self.host, old.ip())? == Route::Local).then_some(old.ip());
+        }
+
+        let Route::Via { source, .. } = case.route_to(&self.host, self.asked.ip())? else { return None };
+        forward.host_address.map(IpAddr::V4).or(source)
+    }
+
     /// Returns the host's socket to which the request leads, or the step that says why nothing can answer.
     fn old_socket(&self, case: &Case<'_>) -> Result<(Forward, SocketAddr), Box<Step>> {
         if let Some(step) = self.obstacle(case) {
@@ -94,11 +122,7 @@ impl<'a> Exposed<'a> {
         }
         let forward = self.target.forward(self.protocol, self.asked.port()).ok_or_else(|| self.closed(case))?;
 
-        let address = match case.route_to(&self.host, self.asked.ip()) {
-            Some(Route::Via { source, .. }) => forward.host_address.map(IpAddr::V4).or(source),
-            _ => None,
-        };
-        let Some(address) = address else {
+        let Some(address) = self.host_address(case, &forward) else {
             let summary = format!("{} has no address on network {}", case.name(&self.host), self.endpoint.network);
             let step = Step::failed(StepKind::Address, Cause::AddressMissing, case.place(&self.host), summary);
             return Err(step.with_fix("Check the host's own connection to the LAN").into());
@@ -167,7 +191,7 @@ impl<'a> Exposed<'a> {
     fn untranslated(&self, case: &Case<'_>, old: SocketAddr) -> Step {
         let summary = format!("{old} responds, but the exposed address {} does not", self.asked);
         Step::failed(StepKind::Nat, Cause::PacketLost, case.place(&self.host), summary)
-            .note("A client's own firewall and egress policy see the exposed address")
+            .note("A client's own firewall and routes see the exposed address")
             .note("In an unprivileged LXC container, the kernel may forbid the host's rules for it")
             .with_fix(format!("Connect to {old} instead"))
     }

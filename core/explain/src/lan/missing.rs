@@ -168,10 +168,7 @@ fn removed(case: &Case<'_>, name: &str) -> Step {
     if let Some(fix) = start_docker(case) {
         return step.note("Docker is not running").with_fix(fix);
     }
-    match case.silent_runtime.take() {
-        Some(silence) => step.note(silence).with_fix("Restart the container runtime"),
-        None => step.with_fix("Start it again. In the folder of a Compose project, run `docker compose up -d`"),
-    }
+    step.with_fix("Start it again. In the folder of a Compose project, run `docker compose up -d`")
 }
 
 /// Returns the advice to start Docker, if `trunkline setup` has found it on this host and it is not running.
@@ -195,10 +192,6 @@ pub(crate) fn former_owner(case: &Case<'_>, address: IpAddr) -> Option<Step> {
 /// Reports a name that no container has.
 fn unknown(case: &Case<'_>, label: &str, symptom: String) -> Step {
     let step = Step::failed(StepKind::Dns, Cause::DnsNameNotFound, Place::default(), symptom);
-    if let Some(silence) = case.silent_runtime.take() {
-        let step = step.note(format!("A container may have that name, but {silence}"));
-        return step.with_fix("Restart the container runtime");
-    }
     if super::networks(case).next().is_none() {
         let step = not_announced(format!("This host has no network on a LAN on which to find {label}{SUFFIX}"));
         return step.with_fix("Run `trunkline setup`");
@@ -212,6 +205,7 @@ fn unknown(case: &Case<'_>, label: &str, symptom: String) -> Step {
     let Some(nearest) = model::option::nearest(label, held.filter_map(|name| name.strip_suffix(SUFFIX))) else {
         return match start_docker(case) {
             Some(fix) => step.note("A container may have that name, but Docker is not running").with_fix(fix),
+            None if case.unknown_runtime().is_some() => step.with_fix(LIST_URLS),
             None => step.note("No container on this host has that name").with_fix(LIST_URLS),
         };
     };

@@ -129,15 +129,28 @@ fn for_all_devices(step: Step, from: IpAddr, subnet: IpNet) -> Step {
             step.with_fix("Check the router, and the host's connection to the switch")
         }
         Some(Cause::FirewallDrop | Cause::PolicyDrop) => {
-            let address = from.to_string();
-            let all = subnet.to_string();
-            let words = step.fix.iter().flat_map(|fix| fix.split(' '));
-            let fix: Vec<&str> = words.map(|word| if word == address { all.as_str() } else { word }).collect();
+            let fix = step.fix.as_ref().map(|fix| widen(fix, from, subnet));
             let note = format!("{from} stands for {subnet}. To test one device, give its address as the source");
-            Step { fix: Some(fix.join(" ")), ..step }.note(note)
+            Step { fix, ..step }.note(note)
         }
         _ => step,
     }
+}
+
+/// Replaces the address `client` in a `fix` with `subnet`. It is a word of its own, or follows `=` as in firewalld.
+fn widen(fix: &str, client: IpAddr, subnet: IpNet) -> String {
+    const SEPARATORS: [char; 2] = [' ', '='];
+
+    let client = client.to_string();
+    let mut widened = String::new();
+    for part in fix.split_inclusive(SEPARATORS) {
+        if part.trim_end_matches(SEPARATORS) == client {
+            widened.push_str(&part.replace(&client, &subnet.to_string()));
+        } else {
+            widened.push_str(part);
+        }
+    }
+    widened
 }
 
 /// Sends the probe from this host, which proves less if the destination is on it.
@@ -229,12 +242,27 @@ fn stray(case: &Case<'_>, to: IpAddr, symptom: Step) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Protocol;
+    use crate::remedy::{Chain, Packet, Remedy};
 
     #[test]
-    fn firewall_exception_admits_the_whole_lan() {
-        let step = Step::failed(StepKind::Firewall, Cause::FirewallDrop, Place::default(), "");
-        let step = step.with_fix("Run `iptables -I INPUT -s 10.0.0.1 -d 10.0.0.12 -j ACCEPT`");
-        let step = for_all_devices(step, [10, 0, 0, 1].into(), "10.0.0.0/24".parse().unwrap());
-        assert_eq!(step.fix.unwrap(), "Run `iptables -I INPUT -s 10.0.0.0/24 -d 10.0.0.12 -j ACCEPT`");
+    fn exception_of_every_firewall_admits_the_whole_lan() {
+        let source = [10, 0, 0, 1].into();
+        let destination = [10, 0, 0, 12].into();
+        let packet =
+            Packet { source, destination, protocol: Protocol::Tcp, port: Some(80), is_reply: false, established: false };
+        let chain = |iptables| Chain { family: "ip".into(), table: "filter".into(), name: "INPUT".into(), iptables };
+
+        for (remedy, expected) in [
+            (Remedy::Accept(chain(true), vec![packet]), "-s 10.0.0.0/24 -d 10.0.0.12 "),
+            (Remedy::Accept(chain(false), vec![packet]), "saddr 10.0.0.0/24 ip daddr 10.0.0.12 "),
+            (Remedy::Ufw("input".into(), packet), "from 10.0.0.0/24 to 10.0.0.12 "),
+            (Remedy::Firewalld("input".into(), packet), "address=10.0.0.0/24 destination address=10.0.0.12 "),
+        ] {
+            let step = Step::failed(StepKind::Firewall, Cause::FirewallDrop, Place::default(), "");
+            let step = step.with_fix(remedy.command().unwrap());
+            let fix = for_all_devices(step, source, "10.0.0.0/24".parse().unwrap()).fix.unwrap();
+            assert!(fix.contains(expected), "{fix}");
+        }
     }
 }

@@ -199,8 +199,8 @@ codes! {
             "A command could not be started, or a helper program failed.",
             "Check that the command exists and is executable.";
         RuntimeUnavailable = "runtime_unavailable",
-            "Docker or Podman is stopped, hung or too old, or rejected a request of `trunkline setup`.",
-            "Start or upgrade the container runtime, or fix the cause in the message.";
+            "Docker or Podman is stopped, busy or too old, or rejected a request of `trunkline setup`.",
+            "Try again if it is only busy. Otherwise, start or upgrade it, or fix the cause in the message.";
         CheckFailed = "check_failed",
             "A check found problems.",
             "Run `trunkline check` and follow the hint for each finding.";

@@ -295,6 +295,10 @@ finding_codes! {
             "A policy limits the egress of a macvlan or ipvlan container that has no guard, and so can bypass it.",
             "If you do not trust the container, move it to an overlay or to a macvlan network with `-o guard=true`.",
             severity: Warning;
+        PolicyAllowsExposed = "policy_allows_exposed",
+            "An egress rule allows the address of an exposed service, although the policies close its old URL.",
+            "Leave the LAN's subnet out of the rule, as the peer `internet` does, or allow the old URL too.",
+            severity: Warning;
         InterfaceUnprotected = "interface_unprotected",
             "A container that a policy isolates on all networks has an interface that Trunkline does not manage.",
             "Disconnect the container from that interface's network, or limit the policy with `spec.networks`.";
@@ -481,7 +485,7 @@ finding_codes! {
             "Make sure that the container can become healthy without contacting other machines.",
             severity: Warning;
         CheckInconclusive = "check_inconclusive",
-            "A probe keeps getting no reply or a test ran out of time, but no fault could be proven.",
+            "A probe gets no reply, a test ran out of time or a runtime cannot be asked, but no fault could be proven.",
             "Run `trunkline check` again. If the warning persists, follow its hint.",
             severity: Inconclusive;
 

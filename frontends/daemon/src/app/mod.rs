@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use axum::http::StatusCode;
 use engine::Engine;
+use explain::runtime::Silence;
 use model::view::Status;
 use model::{ErrorCode, NetworkId, Runtime};
 use parking_lot::Mutex;
@@ -83,7 +84,7 @@ impl App {
     }
 
     /// Lists the containers of the runtimes that are running. Fails if one of them does not respond.
-    pub(crate) fn containers(&self, is_requested: bool) -> std::io::Result<Vec<Listed>> {
+    pub(crate) fn containers(&self, is_requested: bool) -> Result<Vec<Listed>, Silence> {
         let Some(managed) = &self.managed else { return Ok(Vec::new()) };
         // A request while Docker shuts down would start it again, and only an open event stream rules that out.
         let may_ask = is_requested

@@ -60,3 +60,9 @@ pub(crate) fn ensure_directory(path: &Path, mode: u32) -> Result<(), Error> {
     std::fs::create_dir_all(path).map_err(|error| failed("create directory", error))?;
     std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(|error| failed("set permissions on", error))
 }
+
+/// Returns whether `program` is installed in a directory of `PATH`.
+pub(crate) fn is_on_path(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
+}

@@ -76,10 +76,10 @@ fn row(cells: &[Cell], widths: &[usize]) -> Line {
     line
 }
 
-/// Describes the services that their runtimes call faulty, if there are any.
+/// Describes the services that their runtimes call faulty or say nothing about, if there are any.
 pub(super) fn trouble(services: &[Service]) -> Option<String> {
     let mut parts = Vec::new();
-    for state in [ServiceState::Restarting, ServiceState::Unhealthy, ServiceState::Exited] {
+    for state in [ServiceState::Restarting, ServiceState::Unhealthy, ServiceState::Exited, ServiceState::Unknown] {
         let count = services.iter().filter(|service| service.state == state).count();
         if count > 0 {
             parts.push(format!("{} {}", output::count(count, "service"), describe(state).1));
@@ -98,6 +98,7 @@ fn describe(state: ServiceState) -> (Tone, &'static str) {
         ServiceState::Restarting => (Tone::Warning, "restarting"),
         ServiceState::Paused => (Tone::Dim, "paused"),
         ServiceState::Unhealthy => (Tone::Warning, "unhealthy"),
+        ServiceState::Unknown => (Tone::Warning, "unknown"),
         ServiceState::Problem => (Tone::Bad, "problem"),
     }
 }

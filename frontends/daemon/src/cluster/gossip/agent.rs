@@ -48,7 +48,7 @@ impl Agent {
     /// # Errors
     /// Returns a message with a hint, for `check`.
     pub(super) fn start(&self, addresses: Addresses, keyring: Option<&Keyring>) -> Result<(Access, Client), String> {
-        if !is_installed() {
+        if !crate::system::process::is_on_path(IDENTITY.program) {
             let effect = "this host receives no gossip events, including warnings that its store was replaced";
             return Err(format!("serf is not installed, so {effect}; hint: {}", install_hint()));
         }
@@ -139,11 +139,6 @@ impl Agent {
         file.set_permissions(Permissions::from_mode(0o640))?;
         file.write_all(contents.to_string().as_bytes())
     }
-}
-
-fn is_installed() -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| directory.join(IDENTITY.program).is_file())
 }
 
 fn install_hint() -> String {

@@ -1,12 +1,12 @@
 //! The state that the tests of one run share: its scope, its deadline, and its turns for diagnoses.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use engine::{Diagnosis, Outcome};
 use explain::Inventory;
+use explain::runtime::Silence;
 use model::view::{EndpointView, HostView, NetworkView};
 use parking_lot::{Condvar, Mutex};
 
@@ -50,7 +50,7 @@ pub(super) struct Round<'a> {
     hosts: OnceLock<Vec<HostView>>,
     inventory: OnceLock<Option<Inventory>>,
     local_networks: OnceLock<Vec<NetworkView>>,
-    listing: OnceLock<io::Result<Vec<Listed>>>,
+    listing: OnceLock<Result<Vec<Listed>, Silence>>,
     exposed: OnceLock<Option<expose::Situation>>,
     /// The test of each diagnosis that is running.
     diagnoses: Mutex<Vec<&'static str>>,
@@ -122,7 +122,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the containers of this host's runtimes, including stopped ones.
-    pub(super) fn listing(&self) -> &io::Result<Vec<Listed>> {
+    pub(super) fn listing(&self) -> &Result<Vec<Listed>, Silence> {
         self.listing.get_or_init(|| self.app.containers(!self.is_background()))
     }
 

@@ -87,7 +87,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             }
             Ok(Answer::Owner(None))
         }
-        Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector)?)),
+        Query::Containers(selector) => Ok(runtimes::containers(app, selector).map_or_else(Answer::RuntimeSilent, Answer::Containers)),
         Query::In(space, action) => {
             let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
             let mut answer = probe::path::act_with_dns(&namespace, dns_namespace(app, action).as_ref(), action)?;

@@ -17,6 +17,7 @@ use expose::view::{ExposeReport, ExposeRequest};
 use model::update::NetworkUpdate;
 use model::view::{Finding, HostState, HostView, NetworkView, StoreState};
 use model::{ErrorCode, HostId, Installation, Timestamp};
+use plan::nft::exposed::ExposedRules;
 use tokio::sync::Semaphore;
 
 use crate::app::{App, remote};
@@ -164,6 +165,10 @@ impl Observer for Cluster<'_> {
 
     fn exposed(&self) -> Option<ExposeReport> {
         self.app.exposer.as_ref()?.list(SHORT_TIMEOUT).ok()
+    }
+
+    fn exposed_rules(&self) -> Option<ExposedRules> {
+        self.app.engine.exposed().rules()
     }
 
     fn try_expose(&self, request: ExposeRequest) -> Result<ExposeReport, String> {

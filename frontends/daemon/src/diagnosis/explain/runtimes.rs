@@ -4,17 +4,18 @@ use std::io;
 use std::path::Path;
 
 use explain::observation::Space;
-use explain::runtime::{Container, Selector};
+use explain::runtime::{Container, Selector, Silence};
 use kernel::Namespace;
 use model::Runtime;
 
 use super::namespaces::Namespaces;
 use crate::app::App;
-use crate::runtimes::docker::describe;
+use crate::runtimes::docker::{self, describe};
+use crate::system::process;
 use crate::runtimes::docker::describe::Described;
 
-/// Returns the containers that `selector` matches. Fails if there are none, but a runtime did not respond.
-pub(super) fn containers(app: &App, selector: &Selector) -> io::Result<Vec<Container>> {
+/// Returns the containers that `selector` matches. Fails if there are none, but a runtime could not be asked.
+pub(super) fn containers(app: &App, selector: &Selector) -> Result<Vec<Container>, Silence> {
     let known = Namespaces::of(&app.engine, &[]);
     let mut containers = Vec::new();
     for (mut container, path) in find(app, selector)? {
@@ -31,33 +32,54 @@ pub(super) fn containers(app: &App, selector: &Selector) -> io::Result<Vec<Conta
 
 /// Opens the namespace of the running container with this name.
 pub(super) fn open(app: &App, runtime: Runtime, name: &str) -> io::Result<Namespace> {
-    let path = find(app, &Selector::Id(runtime, name.to_owned()))?.pop().and_then(|(_, path)| path);
+    let found = find(app, &Selector::Id(runtime, name.to_owned()));
+    let path = found.map_err(|silence| io::Error::other(silence.problem()))?.pop().and_then(|(_, path)| path);
     let path = path.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the container is not running"))?;
     Namespace::open(&path, None)
 }
 
-fn find(app: &App, selector: &Selector) -> io::Result<Vec<Described>> {
+fn find(app: &App, selector: &Selector) -> Result<Vec<Described>, Silence> {
     let Some(managed) = &app.managed else { return Ok(Vec::new()) };
-    let docker = managed
-        .config
-        .docker_socket
-        .as_deref()
-        .filter(|socket| !app.engine.bound_containers().is_empty() || crate::runtimes::docker::is_running(socket));
+    let config = &managed.config;
 
     let mut found = Vec::new();
-    let mut silent = None;
-    for (runtime, socket) in [(Runtime::Docker, docker), (Runtime::Podman, managed.config.podman_socket.as_deref())] {
+    let mut silences = Vec::new();
+    for (runtime, socket) in [(Runtime::Docker, &config.docker_socket), (Runtime::Podman, &config.podman_socket)] {
         let Some(socket) = socket else { continue };
-        match describe::find(runtime, socket, selector) {
+        if matches!(selector, Selector::Id(owner, _) if *owner != runtime) {
+            continue;
+        }
+        match ask(app, runtime, socket, selector) {
             Ok(containers) => found.extend(containers),
-            Err(error) if describe::is_timeout(&error) => silent = Some(runtime),
-            Err(error) => tracing::debug!(%runtime, %error, "failed to get containers from their runtime"),
+            Err(silence) => silences.push(silence),
         }
     }
 
-    match silent {
-        Some(runtime) if found.is_empty() => Err(io::Error::other(format!("{runtime} does not respond"))),
+    match silences.into_iter().min_by_key(|silence| matches!(silence, Silence::SocketOff(_))) {
+        Some(silence) if found.is_empty() => Err(silence),
         _ => Ok(found),
+    }
+}
+
+/// Asks one runtime. One that is not installed has no containers.
+fn ask(app: &App, runtime: Runtime, socket: &Path, selector: &Selector) -> Result<Vec<Described>, Silence> {
+    if !socket.exists() {
+        // Podman has no daemon, and its socket is off by default.
+        let may_have_containers = runtime == Runtime::Podman && process::is_on_path("podman");
+        return if may_have_containers { Err(Silence::SocketOff(runtime)) } else { Ok(Vec::new()) };
+    }
+    if runtime == Runtime::Docker && app.engine.bound_containers().is_empty() && !docker::is_running(socket) {
+        return Err(Silence::SocketOff(runtime));
+    }
+
+    match describe::find(runtime, socket, selector) {
+        Ok(containers) => Ok(containers),
+        Err(error) if describe::is_timeout(&error) => Err(Silence::Slow(runtime)),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Err(Silence::SocketOff(runtime)),
+        Err(error) => {
+            tracing::debug!(%runtime, %error, "failed to get containers from their runtime");
+            Ok(Vec::new())
+        }
     }
 }
 

@@ -68,9 +68,22 @@ pub(super) fn mark_stopped(app: &App, inventory: &mut Inventory) {
 /// Asks the runtimes about `services`. `check` reports one that does not respond.
 fn read_states(app: &App, services: &[Service]) -> States {
     let is_requested = false;
-    let listing = app.containers(is_requested).unwrap_or_default();
-    let own = listing.iter().filter(|container| services.iter().any(|service| service.name == container.name()));
-    own.filter_map(|container| Some((container.name().to_owned(), container.unusual_state()?))).collect()
+    let listing = app.containers(is_requested);
+    let mut silences = app.exposer.as_ref().map(|exposer| exposer.silences()).unwrap_or_default();
+    silences.extend(listing.as_ref().err());
+
+    let mut states = States::new();
+    // An exposed address outlasts its container, so only the runtime knows whether that is running.
+    for endpoint in app.engine.exposed().endpoints() {
+        let runtime = endpoint.exposed.as_ref().and_then(|target| target.runtime);
+        if silences.iter().any(|silence| Some(silence.runtime()) == runtime) {
+            states.insert(endpoint.display_name(), ServiceState::Unknown);
+        }
+    }
+    for container in listing.iter().flatten().filter(|it| services.iter().any(|service| service.name == it.name())) {
+        states.extend(container.unusual_state().map(|state| (container.name().to_owned(), state)));
+    }
+    states
 }
 
 /// Reads the sockets of the containers that have a name but no web port, such as a Pi-hole without `ports`.

@@ -23,12 +23,8 @@ pub(crate) type Described = (Container, Option<PathBuf>);
 /// Returns the containers that `selector` matches, from the runtime that listens on `socket`.
 pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::Result<Vec<Described>> {
     let client = Client::new(socket.to_owned());
-    if let Selector::Id(owner, id) = selector {
-        return if *owner == runtime {
-            Ok(vec![described(&client, runtime, &inspect(&client, id)?)])
-        } else {
-            Ok(Vec::new())
-        };
+    if let Selector::Id(_, id) = selector {
+        return Ok(vec![described(&client, runtime, &inspect(&client, id)?)]);
     }
 
     let all = true;

@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::{fs, io};
+use std::fs;
 
 use engine::BoundNetwork;
+use explain::runtime::Silence;
 use model::{Runtime, compose};
 use topology::ServiceState;
 
@@ -32,7 +33,7 @@ pub(crate) struct StartError {
 }
 
 /// Lists the containers of the runtimes with these sockets. Fails if one of them does not respond.
-pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> io::Result<Vec<Listed>> {
+pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> Result<Vec<Listed>, Silence> {
     let mut found = Vec::new();
     for (runtime, socket) in [(Runtime::Docker, docker), (Runtime::Podman, podman)] {
         let Some(socket) = socket else { continue };
@@ -41,9 +42,7 @@ pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> io::Re
             Ok(listed) => {
                 found.extend(listed.into_iter().map(|summary| Listed { runtime, summary, socket: socket.clone() }));
             }
-            Err(error) if describe::is_timeout(&error) => {
-                return Err(io::Error::other(format!("{} does not respond", runtime.product_name())));
-            }
+            Err(error) if describe::is_timeout(&error) => return Err(Silence::Slow(runtime)),
             Err(error) => tracing::debug!(%runtime, %error, "failed to get containers from their runtime"),
         }
     }

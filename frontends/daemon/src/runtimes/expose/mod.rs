@@ -7,18 +7,21 @@ mod sync;
 mod taken_names;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use engine::Engine;
+use explain::runtime::Silence;
 use expose::view::ExposeReport;
 use expose::{Choices, Container, Situation};
-use model::{EndpointId, Runtime};
+use model::{Endpoint, EndpointId, Runtime};
 use parking_lot::Mutex;
 
 use self::listeners::Listeners;
+use crate::runtimes::docker::describe;
 use crate::runtimes::docker::inventory::Inventory;
 use crate::{Config, Error};
 
@@ -70,8 +73,10 @@ struct Listing {
     known: BTreeSet<Runtime>,
     /// The IDs of the containers whose current state is unknown.
     unread: BTreeSet<String>,
-    /// A message for each running runtime that has not.
+    /// A message for each runtime that has responded with an error.
     problems: Vec<String>,
+    /// The runtimes that have not responded at all.
+    silences: Vec<Silence>,
 }
 
 impl Listing {
@@ -80,14 +85,36 @@ impl Listing {
         if let Some(containers) = inventory.containers() {
             self.containers.extend(containers);
             self.known.insert(inventory.runtime);
-        } else if let Err(error) = result
-            && error.kind() != std::io::ErrorKind::ConnectionRefused
-        {
-            let runtime = inventory.runtime;
-            let hint = format!("check that `{runtime} ps` works");
-            self.problems
-                .push(format!("failed to list {}'s containers: {error}; hint: {hint}", runtime.product_name()));
+            return;
         }
+
+        let runtime = inventory.runtime;
+        match result {
+            Err(error) if error.kind() != ErrorKind::ConnectionRefused && !describe::is_timeout(&error) => {
+                let hint = format!("check that `{runtime} ps` works");
+                self.problems
+                    .push(format!("failed to list {}'s containers: {error}; hint: {hint}", runtime.product_name()));
+            }
+            Err(error) if describe::is_timeout(&error) => self.silences.push(Silence::Slow(runtime)),
+            // It has not confirmed the subscription to its events yet.
+            Ok(()) if inventory.is_running() => self.silences.push(Silence::Slow(runtime)),
+            _ => self.silences.push(Silence::SocketOff(runtime)),
+        }
+    }
+
+    /// Returns the silences that matter. A socket may be off because nobody uses that runtime, so it counts only if one
+    /// of the exposed `endpoints` belongs to it.
+    fn relevant_silences(&self, endpoints: &[Endpoint]) -> Vec<Silence> {
+        let used: BTreeSet<Runtime> = endpoints.iter().filter_map(|it| it.exposed.as_ref()?.runtime).collect();
+        let mut silences = self.silences.clone();
+        silences.retain(|silence| matches!(silence, Silence::Slow(_)) || used.contains(&silence.runtime()));
+        silences
+    }
+
+    /// Returns a message for each runtime that has failed, or whose silence is [relevant](Self::relevant_silences).
+    fn gaps(&self, endpoints: &[Endpoint]) -> Vec<String> {
+        let silences = self.relevant_silences(endpoints).into_iter().map(Silence::message);
+        self.problems.iter().cloned().chain(silences).collect()
     }
 }
 
@@ -167,8 +194,8 @@ impl Exposer {
 
     fn read_runtimes(&self, timeout: Duration) -> Listing {
         let mut listing = Listing::default();
-        for mut inventory in self.inventories(timeout).into_iter().filter(Inventory::is_running) {
-            let result = inventory.read_all();
+        for mut inventory in self.inventories(timeout) {
+            let result = if inventory.is_running() { inventory.read_all() } else { Ok(()) };
             listing.add(&inventory, result);
         }
         listing

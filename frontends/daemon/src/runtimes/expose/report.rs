@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use explain::runtime::Silence;
 use expose::view::{ExposeReport, ExposeState, ExposedService};
 use expose::{Decision, NamedPort, Service, Situation, Skip, Target};
 use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding};
-use model::{FindingCode, Subject};
+use model::{Endpoint, FindingCode, Subject};
 
 use super::{Exposer, Listing};
 
@@ -59,7 +60,7 @@ impl Exposer {
             undo: Vec::new(),
             absent,
             lost,
-            warnings: if needs_runtime { warnings(listing) } else { Vec::new() },
+            warnings: if needs_runtime { warnings(listing, &situation.endpoints) } else { Vec::new() },
         }
     }
 
@@ -102,6 +103,12 @@ impl Exposer {
         self.progress.lock().listing.as_ref().is_some_and(|listing| listing.known.contains(&runtime))
     }
 
+    /// Returns why the background thread does not know the containers of a runtime that is in use.
+    pub(crate) fn silences(&self) -> Vec<Silence> {
+        let endpoints = self.engine.exposed().endpoints();
+        self.progress.lock().listing.as_ref().map(|listing| listing.relevant_silences(&endpoints)).unwrap_or_default()
+    }
+
     /// Returns the IDs of the containers that are exposed whenever they run. Does not contact the runtimes.
     pub(crate) fn chosen_containers(&self) -> BTreeSet<String> {
         let planned = self.known_situation().map(|situation| situation.services).unwrap_or_default();
@@ -132,6 +139,11 @@ impl Exposer {
         }
 
         let mut found = Vec::new();
+        // The test of the containers names a slow runtime. That passes by itself, but a socket stays off.
+        for silence in self.silences().into_iter().filter(|silence| matches!(silence, Silence::SocketOff(_))) {
+            let message = format!("exposed services cannot be tested or updated: {}", silence.message());
+            found.push(Finding::new(FindingCode::CheckInconclusive, Subject::Network, network, message));
+        }
         for problem in &listing.problems {
             found.push(finding(Subject::Network, network, problem.clone()));
         }
@@ -153,9 +165,10 @@ impl Exposer {
 }
 
 /// Returns the reasons that `listing` may lack containers.
-pub(super) fn warnings(listing: &Listing) -> Vec<String> {
-    if !listing.known.is_empty() || !listing.problems.is_empty() {
-        return listing.problems.clone();
+pub(super) fn warnings(listing: &Listing, endpoints: &[Endpoint]) -> Vec<String> {
+    let gaps = listing.gaps(endpoints);
+    if !listing.known.is_empty() || !gaps.is_empty() {
+        return gaps;
     }
     let hint = "start Docker, or run `systemctl enable --now podman.socket`";
     vec![format!("neither Docker nor Podman has listed its containers; hint: {hint}")]

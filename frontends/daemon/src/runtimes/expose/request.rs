@@ -23,7 +23,7 @@ impl Exposer {
         if request.all
             && !request.undo
             && listing.containers.is_empty()
-            && let Some(problem) = listing.problems.first()
+            && let Some(problem) = listing.gaps(&[]).first()
         {
             return Err(unavailable(problem));
         }
@@ -155,7 +155,7 @@ fn unavailable(problem: &str) -> ApiError {
 }
 
 fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
-    match (error, report::warnings(listing).first()) {
+    match (error, report::warnings(listing, &[]).first()) {
         (expose::Error::NotFound(_), Some(problem)) => unavailable(problem),
         (expose::Error::NotFound(_), None) => {
             let has_podman = listing.known.contains(&Runtime::Podman);

@@ -23,7 +23,7 @@ fn run(round: &Round<'_>, _: &str) -> Outcome {
     }
     let all = match round.listing() {
         Ok(all) => all,
-        Err(error) => return Outcome::Unknown(error.to_string()),
+        Err(silence) => return Outcome::Unknown(silence.problem()),
     };
 
     let bound = round.app.engine.bound_networks();

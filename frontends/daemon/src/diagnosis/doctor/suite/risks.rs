@@ -8,5 +8,11 @@ use crate::diagnosis::doctor::round::{Round, Scope};
 pub(super) const TEST: Test = Test::audit("risks", Scope::Check, run);
 
 fn run(round: &Round<'_>, _: &str) -> Outcome {
-    Outcome::Audited(round.app.engine.warnings())
+    let mut warnings = round.app.engine.warnings();
+    if let Some(rules) = round.app.engine.exposed().rules()
+        && let Some(inventory) = round.inventory()
+    {
+        warnings.extend(explain::policy_gaps(inventory, &rules));
+    }
+    Outcome::Audited(warnings)
 }

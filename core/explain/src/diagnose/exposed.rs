@@ -1,0 +1,78 @@
+//! The clients that an exposed address refuses, although they may be able to open the old URL.
+
+use plan::nft::exposed::{IMPOSTOR_COMMENT, ISOLATED_COMMENT};
+
+use super::{Leg, routing};
+use crate::observation::{Route, Traced};
+use crate::round::Hop;
+use crate::trail::Handoff;
+use crate::{Cause, Direction, Step, StepKind, lan, narrate};
+
+/// Reports that one of the rules for exposed addresses has dropped the request.
+pub(super) fn refused(leg: &Leg<'_>) -> Option<Step> {
+    let hop = *leg.trail.last().filter(|_| leg.direction == Direction::Request)?;
+    let mut blocks = hop.at.state.blocks.iter();
+    let block = blocks.find(|block| block.is_ours && matches!(block.packet, Some((Traced::Probe(_), _))))?;
+    if block.rule.contains(IMPOSTOR_COMMENT) {
+        routed_elsewhere(leg, hop)
+    } else if block.rule.contains(ISOLATED_COMMENT) {
+        isolated(leg, hop)
+    } else {
+        None
+    }
+}
+
+/// Describes the host's route to a client whose request has arrived on the parent at `hop`.
+fn routed_elsewhere(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let case = leg.case;
+    let site = hop.at.site;
+    let client = hop.seen.source.ip();
+    let route = case.route_to(site, client)?;
+    if matches!(route, Route::Missing | Route::Rejected(_)) {
+        return Some(routing::no_route(leg, site, client, &route));
+    }
+
+    let taken = Handoff::toward(case, leg.round, site, client)?;
+    let host = case.name(site);
+    let parent = &hop.at.link.name;
+    let old = hop.seen.destination;
+    if taken.at.is(hop.at) {
+        let summary = format!("A routing rule of {host} keeps the packets from {} to {client} off {parent}", old.ip());
+        let fix = format!("Find the rule and correct it. {}", case.run_in(site, "", "ip rule show"));
+        return Some(Step::failed(StepKind::Route, Cause::WrongRoute, case.place(site), summary).with_fix(fix));
+    }
+
+    let other = &taken.at.link.name;
+    let fix = match hop.at.link.addresses.iter().find(|own| own.contains(&client)) {
+        // The client may stand for all devices on the LAN, so a route for it alone would not do.
+        Some(own) if taken.table.is_some() => {
+            case.run_in(site, "", &format!("ip rule add to {} lookup main", own.trunc()))
+        }
+        Some(_) => {
+            let show = case.run_in(site, "", &format!("ip route show to match {client}"));
+            format!("Find the route through {other} and delete it. {show}")
+        }
+        None => format!("On that device, use the old URL at {old}, or the address that {host} has on {other}"),
+    };
+    let summary = format!("{host} routes {client} through {other}, but its request arrives on {parent}");
+    let step = Step::failed(StepKind::Route, Cause::AsymmetricRoute, case.place_of(taken.at), summary)
+        .note(format!("The route back is {}", narrate::route_text(&taken)))
+        .note("An exposed address refuses such a client, because any device on the LAN could pose as it");
+    Some(step.with_fix(fix))
+}
+
+/// Describes a container on the same parent whose request has arrived at the exposed address at `hop`.
+fn isolated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let case = leg.case;
+    let exposed = lan::endpoints(case).find(|it| it.ips().any(|own| own == hop.seen.destination.ip()))?;
+    let network = &exposed.network;
+    let name = &leg.from.name;
+    let fix = if leg.from.is_on(&exposed.network_id) {
+        case.set_option(network, "host_access", "true")
+    } else {
+        format!("Move {name} to network {network}, or use the old URL, which needs host access on its own network")
+    };
+
+    let summary = format!("An exposed address leads to the host, and {name} has no host access on network {network}");
+    Some(Step::failed(StepKind::Firewall, Cause::Isolated, case.place(hop.at.site), summary).with_fix(fix))
+}

@@ -1,0 +1,59 @@
+//! The way from a port that Docker or Podman publishes to its container, which is not watched until a probe gets there.
+
+use model::Runtime;
+
+use super::{Leg, forwarding, routing};
+use crate::observation::{Flow, Route, Space};
+use crate::round::Interface;
+use crate::trail::Handoff;
+use crate::{Cause, Direction, Protocol, Step, StepKind, narrate, trail};
+
+/// Reports a host that translates the request to an address on one of its bridges, but does not route it there.
+pub(super) fn misrouted(leg: &Leg<'_>) -> Option<Step> {
+    let case = leg.case;
+    let site = leg.to.site.as_ref().filter(|site| site.space == Space::Host)?;
+    let (_, target) = forwarding::translation(leg, leg.round.states.get(site)?)?;
+    let has_target = |at: &Interface<'_>| {
+        let has_subnet = at.link.addresses.iter().any(|own| own.contains(&target.ip()));
+        has_subnet && at.link.carrier && forwarding::is_local_bridge(leg, *at)
+    };
+    let bridge = leg.round.interfaces_in(site).find(has_target)?;
+    if leg.trail.iter().any(|hop| hop.seen.outgoing && has_target(&hop.at)) {
+        return None;
+    }
+
+    let arrival = leg.trail.iter().rfind(|hop| hop.at.site == site && !hop.seen.outgoing);
+    let input = arrival.map(|hop| hop.at.master().unwrap_or(hop.at).link.index);
+    let sent = arrival.map_or(leg.flow, |hop| trail::flow_of(leg.round, hop.seen, hop.seen));
+    let flow = Flow { destination: target, ..sent };
+
+    // For a packet that has arrived, the lookup also fails if forwarding is off, which `routing::receive` tells apart.
+    let route = case.route(site, flow, input)?;
+    if input.is_none() && matches!(route, Route::Missing | Route::Rejected(_)) {
+        return Some(routing::no_route(leg, site, target.ip(), &route));
+    }
+
+    let taken = Handoff::predict(case, leg.round, site, flow, input).filter(|taken| !has_target(&taken.at))?;
+    routing::off_subnet(leg, bridge, &taken)
+}
+
+/// Reports a request that has entered a container whose runtime could not be asked for it.
+pub(super) fn unknown_container(leg: &Leg<'_>) -> Option<Step> {
+    let case = leg.case;
+    let hop = *leg.trail.last().filter(|hop| hop.seen.outgoing && leg.round.is_uplink(hop.at))?;
+    let bridge = &hop.at.master()?.link.name;
+    let unknown = case.unknown_runtime()?;
+    let is_its_bridge = match unknown.silence.runtime() {
+        Runtime::Docker => bridge.starts_with("docker") || bridge.starts_with("br-"),
+        _ => bridge.starts_with("podman"),
+    };
+    // Most UDP services ignore the probe, so their silence is no failure.
+    if !is_its_bridge || leg.direction != Direction::Request || leg.flow.protocol == Protocol::Udp {
+        return None;
+    }
+
+    let target = narrate::socket(hop.seen.destination);
+    let summary = format!("The request was last seen entering the container at {target}, which could not be inspected");
+    let step = Step::failed(StepKind::Socket, Cause::NotInspected, case.place_of(hop.at), summary);
+    Some(step.note(unknown.problem()).with_fix(unknown.fix()))
+}
