@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::Lease;
+use model::{ExposedTarget, Lease};
 
 use crate::case::Case;
 use crate::inventory::{Side, Site};
@@ -30,6 +30,10 @@ pub(crate) fn duplicate(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Opti
     let (address, other) = owners.into_iter().find(|(_, mac)| Some(*mac) != at.link.mac)?;
 
     let remedy = match containers::details(case, side) {
+        _ if endpoint.exposed.is_some() => {
+            let command = ExposedTarget::reattach_command(&endpoint.network, &endpoint.name);
+            format!("let the service get another. {}", case.run_in(&Site::host(&endpoint.host), "", &command))
+        }
         Some(found) if endpoint.lease.is_some() => {
             format!("let the container get another. {}", found.run(case, "restart"))
         }

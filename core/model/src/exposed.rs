@@ -38,6 +38,12 @@ pub struct Forward {
 }
 
 impl ExposedTarget {
+    /// Returns the command after which the daemon attaches the exposed address of the container `name` anew.
+    /// Restarting the container would leave the address as it is, and `--undo` would forget the user's choices.
+    pub fn reattach_command(network: &str, name: &str) -> String {
+        format!("trunkline network disconnect {network} {name}")
+    }
+
     /// Returns the forward of one `port` of the exposed address, unless that port is closed.
     pub fn forward(&self, protocol: PortProtocol, port: u16) -> Option<Forward> {
         let range = self.forwards.iter().find(|it| it.protocol == protocol && it.ports().contains(&port))?;

@@ -121,12 +121,14 @@ fn ensure_endpoints_stored(cx: &Context, running: Vec<&Endpoint>) -> Result<(), 
         return Ok(());
     }
 
+    let has_exposed = running.iter().any(|endpoint| endpoint.exposed.is_some());
+    let undo = if has_exposed { " and run `trunkline expose --undo --all`" } else { "" };
     Err(Error::Conflict(
         ErrorCode::StoreConflict,
         format!(
             "{} has no record of containers that are attached on this host ({}); hint: restart the daemon with its \
              previous store, then either migrate the records with `trunkline store export` and `trunkline store \
-             import`, or stop those containers",
+             import`, or stop those containers{undo}",
             cx.config.store_name,
             unknown.join(", ")
         ),

@@ -308,6 +308,10 @@ fn check_records(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
     let mut hint = "remove them on this host or in the cluster, then try again";
     if conflicts.is_empty() {
         hint = "stop the containers that have them on this host, then try again";
+        if endpoints(ours).any(|(endpoint, _)| endpoint.exposed.is_some()) {
+            hint = "stop the containers that have them on this host, or run `trunkline expose --undo SERVICE` for an \
+                    exposed one, then try again";
+        }
         let values: BTreeMap<&str, &[u8]> = theirs.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
         let taken = ours
             .iter()

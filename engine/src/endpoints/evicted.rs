@@ -21,6 +21,11 @@ fn key(endpoint: &EndpointId) -> String {
 /// Saves a copy of an endpoint that is about to be detached.
 pub(crate) fn record_evicted(cx: &Context, id: &EndpointId) -> Result<(), Error> {
     let Some(endpoint) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
+    // The daemon attaches an exposed address again by itself, and reports it if that fails.
+    if endpoint.exposed.is_some() {
+        return Ok(());
+    }
+
     let txn = Txn::new().put(key(id), schema::json(&endpoint));
     access::commit_to(&*cx.local, "record the eviction of container", &endpoint.name, txn)
 }

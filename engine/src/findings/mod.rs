@@ -4,7 +4,7 @@
 pub(crate) mod repairs;
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, LinkName, Network, Problem, Subject};
+use model::{ExposedTarget, Endpoint, FindingCode, LinkName, Network, Problem, Subject};
 use plan::overlay::DOCKER_BRIDGE;
 
 /// Advice for problems that the periodic audit repairs.
@@ -48,12 +48,17 @@ pub(crate) fn carrier_hint(parent: &plan::LinkInfo) -> String {
 }
 
 /// Describes drift on a container's interface, which the daemon repairs only if the interface is missing.
-pub(crate) fn container_drift_problem(ops: &[plan::Op]) -> Problem {
+pub(crate) fn container_drift_problem(network: &Network, endpoint: &Endpoint, ops: &[plan::Op]) -> Problem {
     if ops.iter().any(|op| matches!(op, plan::Op::AddLink(_))) {
         return Problem::new(FindingCode::InterfaceMissing, changes(ops));
     }
 
-    let hint = "to undo changes made inside the container, disconnect and reconnect it";
+    let hint = if endpoint.exposed.is_some() {
+        let command = ExposedTarget::reattach_command(network.name.as_str(), &endpoint.display_name());
+        format!("to let the daemon attach the exposed address again, run `{command}`")
+    } else {
+        "to undo changes made inside the container, disconnect and reconnect it".to_owned()
+    };
     Problem::new(FindingCode::InterfaceModified, format!("{}; hint: {hint}", changes(ops)))
 }
 

@@ -32,6 +32,7 @@ pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&End
 /// Returns a description of the endpoints `names` on `host`, and a hint for removing them.
 fn describe_host(registry: &Registry, network: &Network, host: &HostId, names: &[String]) -> (String, String) {
     let target = if let [only] = names { only.as_str() } else { "CONTAINER" };
+    let is_named = |endpoint: &Endpoint| names.contains(&endpoint.display_name());
     let names = names.join(", ");
     if registry.this_host.as_ref().is_none_or(|(local_host, _)| local_host == host) {
         let mut hint = "disconnect them first".to_owned();
@@ -44,7 +45,13 @@ fn describe_host(registry: &Registry, network: &Network, host: &HostId, names: &
     match registry.hosts.get(host) {
         Some(known) if known.missing_since.is_none() => {
             let name = &known.host.name;
-            let hint = format!("run `trunkline network disconnect {} {target}` on {name}", network.name);
+            let remote = registry.remote.on(&network.id);
+            // That host's daemon would attach a disconnected exposed address again.
+            let hint = if remote.iter().any(|it| it.host == *host && it.exposed.is_some() && is_named(it)) {
+                format!("disconnect them on {name}, starting with `trunkline expose --undo --all`")
+            } else {
+                format!("run `trunkline network disconnect {} {target}` on {name}", network.name)
+            };
             (format!("on host {name} ({names})"), hint)
         }
         known => {
@@ -55,6 +62,27 @@ fn describe_host(registry: &Registry, network: &Network, host: &HostId, names: &
             )
         }
     }
+}
+
+/// Returns the advice on how to take `endpoints` off their network for a while. Stopping a container does not do that
+/// for its exposed address.
+pub(crate) fn stop_hint(registry: &Registry, endpoints: &[&Endpoint]) -> String {
+    let mut exposed: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for endpoint in endpoints.iter().filter(|endpoint| endpoint.exposed.is_some()) {
+        exposed.entry(location(registry, endpoint)).or_default().push(endpoint.display_name());
+    }
+    if exposed.is_empty() {
+        return "stop these containers first".to_owned();
+    }
+
+    let mut steps = Vec::new();
+    for (place, names) in exposed {
+        steps.push(format!("run `trunkline expose --undo {}`{place}", names.join(" ")));
+    }
+    if endpoints.iter().any(|endpoint| endpoint.exposed.is_none()) {
+        steps.push("stop the other containers".to_owned());
+    }
+    format!("first {}; afterward, expose the services again with the same flags", steps.join(" and "))
 }
 
 /// Returns " on another host (NAME)" for a remote endpoint, and an empty string for a local one.

@@ -100,9 +100,14 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
     let Some(at) = link_of(leg, side, endpoint) else {
         let site = side.site.as_ref()?;
         let summary = format!("{name} has no interface on network {network}");
+        let fix = if endpoint.exposed.is_some() {
+            "Wait a minute for the daemon to restore it, or run `trunkline check` on its host".to_owned()
+        } else {
+            format!("Restart {name}, or run `trunkline check` on its host")
+        };
         return Some(
             Step::failed(StepKind::Interface, Cause::InterfaceMissing, case.place(site), summary)
-                .defer_to_check(format!("Restart {name}, or run `trunkline check` on its host")),
+                .defer_to_check(fix),
         );
     };
     if let Some(step) = chain(leg, at) {

@@ -38,10 +38,12 @@ codes! {
             "Compare it with `trunkline network inspect`, then change the request or run `trunkline network update`.";
         UpdateRejected = "update_rejected",
             "A change to a network would strand a container, or Docker cannot follow it. Nothing was changed.",
-            "Stop the containers that the message names, or choose other settings.";
+            "Stop the containers that the message names, or choose other settings. An exposed service keeps its \
+             address until you run `trunkline expose --undo SERVICE`.";
         NetworkInUse = "network_in_use",
             "The network still has containers, or a container runtime uses it.",
-            "Disconnect its containers on every host, and remove any Docker network that refers to it.";
+            "Disconnect its containers on every host, and remove any Docker network that refers to it. For exposed \
+             services, run `trunkline expose --undo --all`.";
         VniInUse = "vni_in_use",
             "The VXLAN network identifier (VNI) is already in use.",
             "Choose another one with `-o vxlanid_list=VNI`, or omit the option.";
@@ -83,7 +85,7 @@ codes! {
             "Choose another port, or stop the process that uses it.";
         PoolExhausted = "pool_exhausted",
             "No free IP address or subnet is left in the pool.",
-            "Remove unused containers or networks, or use a larger range.";
+            "Remove unused containers, exposed addresses or networks, or use a larger range.";
         DhcpNoLease = "dhcp_no_lease",
             "No usable lease was obtained from a DHCP server.",
             "Check that the server is running and has free leases, and that the switch allows multiple MAC addresses.";

@@ -62,7 +62,8 @@ finding_codes! {
             "Check the cable and the switch port.";
         ParentAddressLost = "parent_address_lost",
             "The host has lost its own IPv4 address on the parent interface.",
-            "Apply the host's network configuration again. To move the NIC into a bridge, stop the containers first.",
+            "Apply the host's network configuration again. To move the NIC into a bridge, reboot, or first run \
+             `trunkline expose --undo --all` and stop the containers on its networks.",
             caused_by: [PARENT, &[Self::GatewayUnreachable, Self::DhcpServerUnreachable]];
         ParentCannotRoute = "parent_cannot_route",
             "The containers of an ipvlan L3 network are cut off, because the host lacks an address or a default route \
@@ -123,7 +124,8 @@ finding_codes! {
         // Addresses and DNS
         PoolExhausted = "pool_exhausted",
             "The network has no free IP addresses.",
-            "Remove unused containers, or widen the range with `trunkline network update --ip-range`.";
+            "Remove unused containers and exposed addresses, or widen the range with `trunkline network update \
+             --ip-range`.";
         AddressConflict = "address_conflict",
             "Another device or the host itself uses a container's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
@@ -215,7 +217,8 @@ finding_codes! {
             "Restart the container. If the problem persists, let the daemon see Docker's processes and mounts.";
         InterfaceMissing = "interface_missing",
             "A container's interface is missing.",
-            "Restart the container if the daemon does not recreate the interface.";
+            "Restart the container if the daemon does not recreate the interface. For an exposed service, run \
+             `trunkline network disconnect NETWORK CONTAINER` instead, and the daemon attaches it again.";
         EndpointEvicted = "endpoint_evicted",
             "A running container lost its interface because this host was removed or its address failed over.",
             "Restart the container, or connect it to the network again.";

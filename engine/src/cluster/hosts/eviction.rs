@@ -44,7 +44,8 @@ pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Err
             ErrorCode::HostActive,
             format!(
                 "the daemon on host {} is unreachable, but its containers may still be using their IP addresses; \
-                 hint: stop those containers, then run `trunkline cluster remove --force {reference}`",
+                 hint: stop those containers, or shut the host down if it has exposed services, then run \
+                 `trunkline cluster remove --force {reference}`",
                 view.name
             ),
         ));

@@ -178,7 +178,7 @@ fn network_findings(cx: &Context, managers: &Managers, network: &Network) -> Res
                 managers.board.suspect(test_names::ROUTES, endpoint.id.as_str());
             }
             Ok(Some(drift)) => {
-                let problem = findings::container_drift_problem(&drift.ops);
+                let problem = findings::container_drift_problem(network, &endpoint, &drift.ops);
                 found.push(problem.into_finding(Subject::Endpoint, endpoint.display_name()));
             }
             Err(error) => found.push(findings::endpoint_finding(FindingCode::InspectionFailed, &endpoint, error)),

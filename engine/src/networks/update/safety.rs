@@ -59,7 +59,9 @@ pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[
         return Some(format!("the new gateway or reserved address is in use by {names}; hint: choose another address"));
     }
     if let Some(names) = describe(cx, endpoints, |endpoint| leaves_range(old, new, endpoint)) {
-        return Some(format!("the new range excludes {names}; hint: widen the range, or stop these containers first"));
+        let excluded = Vec::from_iter(endpoints.iter().filter(|endpoint| leaves_range(old, new, endpoint)));
+        let stop = in_use::stop_hint(&cx.registry.lock(), &excluded);
+        return Some(format!("the new range excludes {names}; hint: widen the range, or {stop}"));
     }
 
     if let Some(names) = describe(cx, endpoints, |endpoint| loses_dns_server(old, new, endpoint)) {
@@ -80,7 +82,8 @@ pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[
         None => return None,
     };
     let names = describe(cx, endpoints, |_| true)?;
-    Some(format!("the {setting} setting cannot be applied to {names}; hint: stop these containers first"))
+    let stop = in_use::stop_hint(&cx.registry.lock(), &Vec::from_iter(endpoints));
+    Some(format!("the {setting} setting cannot be applied to {names}; hint: {stop}"))
 }
 
 /// Returns whether an address of `endpoint` becomes reserved or a gateway.
@@ -105,7 +108,7 @@ fn leaves_range(old: &Network, new: &Network, endpoint: &Endpoint) -> bool {
 /// Returns whether the update removes the DNS server address that `endpoint` was configured with.
 fn loses_dns_server(old: &Network, new: &Network, endpoint: &Endpoint) -> bool {
     let uses_dns = old.history.dns_enabled.is_none_or(|since| endpoint.created >= since);
-    if !uses_dns {
+    if !uses_dns || endpoint.exposed.is_some() {
         return false;
     }
 

@@ -146,7 +146,13 @@ pub(super) fn check_existing(args: &Args, network: &NetworkView, report: &mut Re
     let wanted = enabled_options(*driver);
     for (key, is_set) in actual {
         if !is_set && wanted.contains(&key) {
-            let when = if key == ACCEPT_RA.key { "stop its containers and " } else { "" };
+            let when = if key != ACCEPT_RA.key {
+                ""
+            } else if network.endpoints.iter().any(|endpoint| endpoint.exposed.is_some()) {
+                "run `trunkline expose --undo --all`, stop its other containers and "
+            } else {
+                "stop its containers and "
+            };
             report.warnings.push(format!(
                 "network {name} does not have the option {key}, and was left as it is; hint: to add it, {when}run \
                  `trunkline network update -o {key}=true {name}`"

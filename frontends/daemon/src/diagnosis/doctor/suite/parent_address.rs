@@ -25,7 +25,7 @@ fn run(round: &Round<'_>, _: &str) -> Outcome {
     lans.retain(|network| has_lost_address(network, &parents));
     lans.sort_by_key(|network| &network.parent);
     lans.dedup_by_key(|network| &network.parent);
-    Outcome::Audited(lans.into_iter().map(finding).collect())
+    Outcome::Audited(lans.into_iter().map(|network| finding(round, network)).collect())
 }
 
 fn has_lost_address(network: &NetworkView, parents: &[ParentView]) -> bool {
@@ -48,8 +48,13 @@ fn has_lost_address(network: &NetworkView, parents: &[ParentView]) -> bool {
     is_auto || network.labels.contains_key(setup::DOCKER_HOST_LABEL)
 }
 
-fn finding(network: &NetworkView) -> Finding {
-    let NetworkView { name, parent, .. } = network;
+fn finding(round: &Round<'_>, network: &NetworkView) -> Finding {
+    let parent = &network.parent;
+    let users = Vec::from_iter(round.networks().iter().filter(|other| other.parent == *parent));
+    let names = Vec::from_iter(users.iter().map(|user| user.name.as_str())).join(" and ");
+    let mut exposed = round.local_endpoints().filter(|endpoint| endpoint.exposed.is_some());
+    let has_exposed = exposed.any(|endpoint| users.iter().any(|user| user.id == endpoint.network_id));
+
     let restore = if Path::new("/run/NetworkManager/devices").exists() {
         format!("run `nmcli device connect {parent}`")
     } else if Path::new("/run/systemd/netif/state").exists() {
@@ -57,9 +62,11 @@ fn finding(network: &NetworkView) -> Finding {
     } else {
         "apply the host's network configuration again".into()
     };
+    // An exposed address stays on the parent when its container stops.
+    let undo = if has_exposed { "run `trunkline expose --undo --all` and " } else { "" };
     let message = format!(
         "this host has lost its IPv4 address on {parent}; hint: {restore}; if you are moving {parent} into a bridge or \
-         bond, first stop the containers on {name}"
+         bond, reboot, or first {undo}stop the containers on {names}"
     );
     // The whole host depends on this interface, not only the network.
     Finding::new(FindingCode::ParentAddressLost, Subject::Link, parent, message)
