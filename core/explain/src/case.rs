@@ -8,11 +8,11 @@ use std::ops::Range;
 use model::{HostId, MacAddr};
 
 use crate::containers::unknown::UnknownRuntime;
-use crate::runtime::Silence;
 use crate::inventory::{Inventory, Site};
 use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::round::Interface;
+use crate::runtime::Silence;
 use crate::url::Url;
 use crate::{Place, Protocol, Step};
 

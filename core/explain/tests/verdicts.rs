@@ -137,6 +137,14 @@ fn path_that_works_for_some_probes_is_unreliable() {
 }
 
 #[test]
+fn loss_without_evidence_has_an_unknown_cause() {
+    for (hosts, place) in [([NOTHING, NOTHING], "h1"), ([SENT, RECEIVED], "h2")] {
+        let fix = run("h2:80", hosts, Outcome::Silent).fix.unwrap();
+        assert!(fix.starts_with(&format!("The cause is unknown. The packet was last seen in {place}")), "{fix}");
+    }
+}
+
+#[test]
 fn failed_host_is_the_verdict_unless_its_traffic_flows() {
     for (hosts, failed, outcome, cause) in [
         ([SENT, None], 2, Outcome::Silent, Some(Cause::HostFailed)),

@@ -4,7 +4,7 @@
 pub(crate) mod repairs;
 
 use model::view::Finding;
-use model::{ExposedTarget, Endpoint, FindingCode, LinkName, Network, Problem, Subject};
+use model::{Endpoint, ExposedTarget, FindingCode, LinkName, Network, Problem, Subject};
 use plan::overlay::DOCKER_BRIDGE;
 
 /// Advice for problems that the periodic audit repairs.

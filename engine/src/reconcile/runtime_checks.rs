@@ -156,7 +156,10 @@ fn check_endpoint(
     // result.
     ops.retain(|op| !matches!(op, plan::Op::SetMtu(_)));
     if !ops.is_empty() {
-        found.push(findings::container_drift_problem(network, endpoint, &ops).into_finding(Subject::Endpoint, endpoint.display_name()));
+        found.push(
+            findings::container_drift_problem(network, endpoint, &ops)
+                .into_finding(Subject::Endpoint, endpoint.display_name()),
+        );
     }
 
     if let Some(link) = observed.map(|observed| &observed.info) {

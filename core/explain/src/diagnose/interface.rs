@@ -106,8 +106,7 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
             format!("Restart {name}, or run `trunkline check` on its host")
         };
         return Some(
-            Step::failed(StepKind::Interface, Cause::InterfaceMissing, case.place(site), summary)
-                .defer_to_check(fix),
+            Step::failed(StepKind::Interface, Cause::InterfaceMissing, case.place(site), summary).defer_to_check(fix),
         );
     };
     if let Some(step) = chain(leg, at) {

@@ -249,8 +249,14 @@ mod tests {
     fn exception_of_every_firewall_admits_the_whole_lan() {
         let source = [10, 0, 0, 1].into();
         let destination = [10, 0, 0, 12].into();
-        let packet =
-            Packet { source, destination, protocol: Protocol::Tcp, port: Some(80), is_reply: false, established: false };
+        let packet = Packet {
+            source,
+            destination,
+            protocol: Protocol::Tcp,
+            port: Some(80),
+            is_reply: false,
+            established: false,
+        };
         let chain = |iptables| Chain { family: "ip".into(), table: "filter".into(), name: "INPUT".into(), iptables };
 
         for (remedy, expected) in [

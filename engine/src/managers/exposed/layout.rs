@@ -55,11 +55,8 @@ impl Layout {
 
     /// Returns the inputs to the nftables tables.
     pub(super) fn rules(&self, cx: &Context, siblings: Siblings) -> Result<ExposedRules, Error> {
-        let mut rules = ExposedRules {
-            siblings,
-            can_rewrite: cx.kernel.can_rewrite_packets(),
-            ..ExposedRules::default()
-        };
+        let mut rules =
+            ExposedRules { siblings, can_rewrite: cx.kernel.can_rewrite_packets(), ..ExposedRules::default() };
         for endpoint in &self.endpoints {
             let Some((target, address)) = endpoint.exposed.as_ref().zip(endpoint.ep_iface.addr) else { continue };
             rules.forwards.extend(target.forwards.iter().map(|forward| (address.addr(), *forward)));

@@ -126,6 +126,9 @@ fn exposing_gives_no_more_access_under_podman() {
         exchange::namespace(&podman.ok(&format!("inspect -f {{{{.State.Pid}}}} {name}")).unwrap())
     });
 
+    let unknown = daemon.cli(["explain", "web", "host:22"]).unwrap();
+    assert!(unknown.stderr.contains("podman.socket"), "{unknown}");
+
     shell(&lan.host, &format!("mkdir /run/podman; ln -s {}/api.sock /run/podman/podman.sock", podman.root().display()));
     let service = podman.command("podman", "--events-backend=file system service --time=0 unix:///api.sock".split(' '));
     let _api = Process::spawn(&lan.host, service).unwrap();

@@ -3,12 +3,15 @@
 //! `docs::expose` runs it under Compose and Podman, and `lifecycle::home` through updates and reboots.
 
 mod access;
+mod advice;
 mod host;
 mod identity;
 mod kept;
 mod lifetime;
 mod pages;
+mod siblings;
 mod status;
+mod streams;
 mod vpn;
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -93,6 +96,12 @@ impl<'h> Server<'h> {
     /// Runs a script with the host's programs on the container's network.
     fn shell(&self, container: &Container, script: &str) -> String {
         self.lan.host.run("nsenter", ["-n", "-t", &container.pid, "sh", "-ec", script]).unwrap().stdout
+    }
+
+    /// Returns the report of `trunkline explain`, whatever its verdict.
+    fn explain(&self, path: &str) -> serde_json::Value {
+        let output = self.node.daemon.cli(format!("explain --format json {path}").split(' ')).unwrap();
+        serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output}"))
     }
 
     /// Waits until the laptop finds `NAME.local`.

@@ -30,6 +30,7 @@ fn each_step_of_a_url_is_explained() {
         }
         serve(&films, "[::]:85", "502 Bad Gateway");
         serve(&films, "[::]:86", "308 Moved\r\nLocation: https://films.local/");
+        serve(&films, "0.0.0.0:87", "302 Found\r\nLocation: http://example.com/");
         await_names(bed, "films", "films.local");
         until!(bed.trunkline("explain http://films.local").is_ok());
 
@@ -48,6 +49,7 @@ fn each_step_of_a_url_is_explained() {
         expect("-4 http://films.local:82", Some("port_closed"), "only on 127.0.0.1");
         expect("-4 http://films.local:83", Some("wrong_listen_address"), "0.0.0.0:83");
         expect("http://films.local:84", None, "Only IPv6 fails");
+        expect("http://films.local:87", Some("http_redirect"), "example.com");
         expect("-4 http://films.local:85", Some("http_error"), "502");
         expect("-4 http://films.local:86", Some("not_listening"), "redirects to https://films.local");
         expect("http://localhost:8096", Some("outside_lan"), "subnet");

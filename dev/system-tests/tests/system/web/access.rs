@@ -159,6 +159,12 @@ fn other_addresses_require_tls_and_the_token() {
     let given = serve(&daemon, &["--tls-cert", &pem, "--tls-key", &pem]);
     assert!(given.banner().contains(&fingerprint));
     assert!(given.url().starts_with("https://127.0.0.1:"));
+
+    let default_fingerprint = || {
+        let server = serve(&daemon, &["--listen", "192.168.1.10:9680"]);
+        server.banner().lines().find(|line| line.contains("fingerprint")).unwrap().to_owned()
+    };
+    assert_eq!(default_fingerprint(), default_fingerprint());
 }
 
 #[test]

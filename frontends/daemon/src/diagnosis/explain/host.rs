@@ -87,7 +87,9 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             }
             Ok(Answer::Owner(None))
         }
-        Query::Containers(selector) => Ok(runtimes::containers(app, selector).map_or_else(Answer::RuntimeSilent, Answer::Containers)),
+        Query::Containers(selector) => {
+            Ok(runtimes::containers(app, selector).map_or_else(Answer::RuntimeSilent, Answer::Containers))
+        }
         Query::In(space, action) => {
             let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
             let mut answer = probe::path::act_with_dns(&namespace, dns_namespace(app, action).as_ref(), action)?;

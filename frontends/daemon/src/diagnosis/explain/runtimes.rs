@@ -10,9 +10,9 @@ use model::Runtime;
 
 use super::namespaces::Namespaces;
 use crate::app::App;
+use crate::runtimes::docker::describe::Described;
 use crate::runtimes::docker::{self, describe};
 use crate::system::process;
-use crate::runtimes::docker::describe::Described;
 
 /// Returns the containers that `selector` matches. Fails if there are none, but a runtime could not be asked.
 pub(super) fn containers(app: &App, selector: &Selector) -> Result<Vec<Container>, Silence> {

@@ -1,8 +1,8 @@
 //! Lists the containers of Docker and Podman for `check` and `status`, including those that have no endpoint.
 
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::fs;
 
 use engine::BoundNetwork;
 use explain::runtime::Silence;

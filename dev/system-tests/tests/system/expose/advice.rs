@@ -1,0 +1,141 @@
+//! Tests the diagnoses of an exposed service, and follows their advice. The laptop judges whether that has helped.
+
+use std::net::{SocketAddr, TcpStream};
+
+use testkit::until;
+
+use super::{HOST, Server, VISITOR, shell};
+use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::exchange::ATTEMPT;
+use crate::fixtures::{advice, host};
+
+/// Faults of the host, each with the cause that `explain` must give, and the repair unless `explain` must print one.
+/// `$web` is the container's address.
+const FAULTS: [(&str, &str, Option<&str>); 9] = [
+    ("ip route add blackhole $web", "no_route", Some("ip route del $web")),
+    ("ip route add unreachable $web", "no_route", Some("ip route del $web")),
+    ("ip rule add pref 90 iif eth0 to $web prohibit", "no_route", Some("ip rule del pref 90")),
+    ("ip route add prohibit 192.168.1.0/25", "no_route", Some("ip route del 192.168.1.0/25")),
+    ("echo 0 >/proc/sys/net/ipv4/conf/eth0/forwarding", "forwarding_disabled", None),
+    ("ip route add 172.16.0.0/12 dev vpn0 table 52", "wrong_route", None),
+    ("ip route add 192.168.1.0/24 dev vpn0 table 52", "asymmetric_route", None),
+    ("iptables -I DOCKER-USER -i eth0 -j DROP", "firewall_drop", None),
+    ("nft 'table ip own { chain c { type filter hook forward priority 0; policy drop; }; }'", "firewall_drop", None),
+];
+
+/// Starts a host with the exposed service `web`.
+fn start(lan: &DualStackLan) -> Server<'_> {
+    let server = Server::start(lan, "macvlan");
+    server.serve("web", "-p 8096:80", 80);
+    server.node.ok("expose web");
+    until!(opens(&server));
+    server
+}
+
+fn opens(server: &Server<'_>) -> bool {
+    let url = SocketAddr::new(server.resolve("web"), 80);
+    server.laptop.enter(|| TcpStream::connect_timeout(&url, ATTEMPT)).unwrap().is_ok()
+}
+
+fn output(server: &Server<'_>, command: &str) -> String {
+    host::unwrapped(&server.node.daemon.cli(command.split(' ')).unwrap().to_string())
+}
+
+#[test]
+fn explain_names_the_hosts_routes_and_firewalls() {
+    let lan = DualStackLan::new();
+    let server = start(&lan);
+    let url = format!("http://{}", server.resolve("web"));
+    let web = server.node.inside("web", "hostname -i");
+    let run = |script: &str| shell(&lan.host, &format!("web={}; {script}", web.trim()));
+    run("ip link add vpn0 up type veth peer name far; ip link set far up; ip rule add pref 5270 lookup 52");
+
+    run("ip address add 198.51.100.10/24 dev vpn0");
+    let report = server.explain(&format!("{VISITOR} {url}"));
+    assert!(report["summary"].as_str().unwrap().contains("through vpn0"), "{report:#}");
+    assert!(report["fix"].as_str().unwrap().contains(&format!("{HOST}:8096")), "{report:#}");
+
+    for (fault, cause, repair) in FAULTS {
+        run(fault);
+        assert!(!opens(&server), "{fault}");
+        let report = server.explain(&url);
+        assert_eq!(report["cause"], cause, "{fault}: {report:#}");
+        if let Some(repair) = repair {
+            run(repair);
+        } else {
+            advice::follow(&server.node.daemon, report["fix"].as_str().unwrap());
+        }
+        until(&format!("the URL opens after the repair of `{fault}`"), || opens(&server));
+    }
+
+    run("ip route add blackhole $web table 52");
+    assert_eq!(server.explain(&format!("host {url}"))["cause"], "no_route");
+}
+
+#[test]
+fn silent_docker_is_unknown_and_needs_no_restart() {
+    let lan = DualStackLan::new();
+    let mut server = start(&lan);
+    server.run("idle", "-p 8097:80");
+    server.node.ok("expose idle");
+
+    let pid = server.node.dockerd.pid().unwrap();
+    shell(&lan.host, &format!("kill -STOP {pid}"));
+    let commands = ["explain http://films.local", "explain http://idle.local", "explain web host:22", "check"];
+    let outputs = commands.map(|command| output(&server, command));
+    let status = output(&server, "status");
+    let working = server.explain("http://web.local");
+    shell(&lan.host, &format!("kill -CONT {pid}"));
+
+    for text in outputs {
+        assert!(text.contains("Docker does not respond, so its containers are unknown"), "{text}");
+        assert!(!text.to_lowercase().contains("restart"), "{text}");
+    }
+    assert!(status.contains("unknown"), "{status}");
+    assert_eq!(working["verdict"], "reachable", "{working:#}");
+
+    server.node.dockerd.stop().unwrap();
+    for command in ["check", "expose"] {
+        until!(output(&server, command).contains("Docker's API socket is off"));
+    }
+}
+
+#[test]
+fn advice_replaces_or_removes_an_address_that_outlives_its_container() {
+    let lan = DualStackLan::new();
+    let server = start(&lan);
+    let daemon = &server.node.daemon;
+
+    let namespace = daemon.run_dir().join("netns/expose");
+    shell(&lan.host, &format!("nsenter --net={} ip link set url0 down", namespace.display()));
+    advice::run(daemon, &output(&server, "check"), "disconnect");
+    until!(opens(&server));
+
+    let taken = server.resolve("web");
+    lan.laptop.add_address("eth0", &format!("{taken}/32")).unwrap();
+    let report = server.explain(&format!("http://{taken}"));
+    assert_eq!(report["cause"], "duplicate_address", "{report:#}");
+    advice::follow(daemon, report["fix"].as_str().unwrap());
+    until!(opens(&server));
+
+    let update = "network update lan -o accept_ra=false";
+    advice::run(daemon, &output(&server, update), "--undo");
+    server.node.ok(update);
+}
+
+#[test]
+fn advice_frees_the_nic_for_a_bridge() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.node.ok("network rm lan");
+    server.node.ok("network create -d macvlan -o parent=auto -o dhcp=true -o mdns=true -o host_access=true lan");
+    server.run("web", "-p 8096:80");
+    server.node.ok("expose web");
+    server.node.docker("stop -t 0 web");
+
+    shell(&lan.host, "ip link add br0 type bridge; ip -4 address flush eth0");
+    let joins_bridge = || lan.host.run("ip", "link set eth0 master br0".split(' ')).is_ok();
+    assert!(!joins_bridge());
+    advice::run(&server.node.daemon, &output(&server, "check"), "--undo --all");
+    until!(joins_bridge());
+}
