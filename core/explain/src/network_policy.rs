@@ -50,7 +50,9 @@ pub(crate) fn dropped(leg: &Leg<'_>) -> Option<Step> {
         return None;
     }
 
-    let is_at_source = !leg.trail.iter().any(|hop| has_left(hop, leg.from) || is_inside(hop, leg.to));
+    // On the way to its own host, a request is seen on its bridge port before the egress rules there drop it.
+    let has_arrived = |hop: &Hop<'_>| is_inside(hop, leg.to) && hop.at.link.port.is_none();
+    let is_at_source = !leg.trail.iter().any(|hop| has_left(hop, leg.from) || has_arrived(hop));
     let is_at_destination = match leg.trail.last() {
         Some(hop) => hop.seen.tunnel.is_none() && is_on_host(hop, leg.to),
         None => unsent_source(leg).is_some(),

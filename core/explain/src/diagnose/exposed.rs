@@ -1,8 +1,10 @@
-//! The clients that an exposed address refuses, although they may be able to open the old URL.
+//! The ways in which an exposed address can fail a client that is able to open the old URL.
 
+use plan::exposed::{HOST_LINK, MARK};
 use plan::nft::exposed::{IMPOSTOR_COMMENT, ISOLATED_COMMENT};
 
 use super::{Leg, routing};
+use crate::inventory::{Side, Site};
 use crate::observation::{Route, Traced};
 use crate::round::Hop;
 use crate::trail::Handoff;
@@ -20,6 +22,28 @@ pub(super) fn refused(leg: &Leg<'_>) -> Option<Step> {
     } else {
         None
     }
+}
+
+/// Reports a `reply` that leaves the host without passing the exposed address `entry`, which must translate it back.
+pub(crate) fn bypassed(reply: &Leg<'_>, entry: &Side<'_>) -> Option<Step> {
+    let case = reply.case;
+    let site = entry.site.as_ref().filter(|site| reply.round.states.contains_key(site))?;
+    let host = Site::host(&site.host);
+    let hop =
+        reply.trail.iter().find(|hop| *hop.at.site == host && hop.seen.outgoing && reply.round.is_uplink(hop.at))?;
+    if hop.seen.source.ip() == reply.round.flow.destination.ip() {
+        return None;
+    }
+
+    let summary = format!("{} routes the reply through {} instead of {HOST_LINK}", case.name(&host), hop.at.link.name);
+    let fix = format!(
+        "Wait a minute for the daemon to restore its routing. If that does not help, delete the routing rule that \
+         precedes those for the mark {MARK:#x}, or the firewall rule that overwrites it. {}",
+        case.run_in(&host, "", "ip rule show")
+    );
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(hop.at), summary)
+        .note(format!("The client ignores it, because it comes from {}", hop.seen.source));
+    Some(step.with_fix(fix))
 }
 
 /// Describes the host's route to a client whose request has arrived on the parent at `hop`.

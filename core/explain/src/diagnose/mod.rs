@@ -6,7 +6,7 @@
 pub(crate) mod asymmetry;
 mod bridge;
 mod control;
-mod exposed;
+pub(crate) mod exposed;
 mod firewall;
 mod forwarding;
 mod host;
@@ -82,8 +82,7 @@ impl Leg<'_> {
             return Loss::AtOrigin(step.with_direction(self.direction));
         }
 
-        let found = self.direct_evidence(arrived, is_accepted);
-        let found = found.or_else(|| published::unknown_container(self));
+        let found = published::unknown_container(self).or_else(|| self.direct_evidence(arrived, is_accepted));
         let found = found.or_else(|| self.indirect_evidence()).or_else(|| forwarding::lost_in_vpn(self));
         let step = found.unwrap_or_else(|| self.last_seen());
         let step = asymmetry::instead_of(self, step);

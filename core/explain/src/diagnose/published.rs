@@ -2,7 +2,7 @@
 
 use model::Runtime;
 
-use super::{Leg, forwarding, routing};
+use super::{Leg, forwarding, interface, routing};
 use crate::observation::{Flow, Route, Space};
 use crate::round::Interface;
 use crate::trail::Handoff;
@@ -15,11 +15,15 @@ pub(super) fn misrouted(leg: &Leg<'_>) -> Option<Step> {
     let (_, target) = forwarding::translation(leg, leg.round.states.get(site)?)?;
     let has_target = |at: &Interface<'_>| {
         let has_subnet = at.link.addresses.iter().any(|own| own.contains(&target.ip()));
-        has_subnet && at.link.carrier && forwarding::is_local_bridge(leg, *at)
+        has_subnet && forwarding::is_local_bridge(leg, *at)
     };
-    let bridge = leg.round.interfaces_in(site).find(has_target)?;
+    let bridge = leg.round.interfaces_in(site).filter(has_target).max_by_key(|at| at.link.carrier)?;
     if leg.trail.iter().any(|hop| hop.seen.outgoing && has_target(&hop.at)) {
         return None;
+    }
+
+    if !bridge.link.up {
+        return interface::chain(leg, bridge);
     }
 
     let arrival = leg.trail.iter().rfind(|hop| hop.at.site == site && !hop.seen.outgoing);
@@ -35,6 +39,37 @@ pub(super) fn misrouted(leg: &Leg<'_>) -> Option<Step> {
 
     let taken = Handoff::predict(case, leg.round, site, flow, input).filter(|taken| !has_target(&taken.at))?;
     routing::off_subnet(leg, bridge, &taken)
+}
+
+/// Reports that `rp_filter` on the interface `at` discards a `flow` that would leave through the interface with the
+/// index `output`. The kernel checks the route of the reply, so a rule about the container's address counts too.
+pub(super) fn reply_route(leg: &Leg<'_>, at: Interface<'_>, flow: Flow, output: u32) -> Option<Step> {
+    let case = leg.case;
+    let client = flow.source.filter(|source| source.is_ipv4() && at.link.rp_filter != 0)?;
+    // A lookup that fails this check gives no answer or, in newer kernels, the same error as a blackhole route.
+    let is_ambiguous = |route: &Route| matches!(route, Route::Rejected(kind) if kind == "blackhole");
+    if case.route(at.site, flow, Some(at.link.index)).is_some_and(|route| !is_ambiguous(&route)) {
+        return None;
+    }
+
+    let server = flow.destination.ip();
+    let reply =
+        Flow { source: Some(server), mark: flow.destination.port(), destination: (client, flow.mark).into(), ..flow };
+    let route = case.route(at.site, reply, Some(output)).filter(|route| !is_ambiguous(route))?;
+    if matches!(route, Route::Missing | Route::Rejected(_)) {
+        let note = format!("That applies to the replies from {server}, so reverse path filtering discards the request");
+        return Some(routing::no_route(leg, at.site, client, &route).note(note));
+    }
+
+    let taken = Handoff::predict(case, leg.round, at.site, reply, Some(output))?;
+    if at.link.rp_filter != 1 || taken.at.is(at) {
+        return None;
+    }
+    let summary = format!("Reverse path filtering on {} discards packets from {client}", case.name_of(at));
+    let loosen = case.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
+    let step = Step::failed(StepKind::Route, Cause::ReversePathFilter, case.place_of(at), summary)
+        .note(format!("rp_filter is 1 (strict), and the route back from {server} is {}", narrate::route_text(&taken)));
+    Some(step.with_fix(format!("{loosen}, or correct the routing rule")))
 }
 
 /// Reports a request that has entered a container whose runtime could not be asked for it.

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::view::{EndpointView, NetworkView};
 
-use super::{Leg, asymmetry, firewall, forwarding, interface, neighbor, socket};
+use super::{Leg, asymmetry, firewall, forwarding, interface, neighbor, published, socket};
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Route, Space, Traced};
 use crate::query::Action;
@@ -281,7 +281,14 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         return Some(step.note(format!("{key} is 0")).with_fix(case.run_at(at, &format!("sysctl -w {key}=1"))));
     }
 
-    send(leg, at.site, Flow { destination, ..trail::flow_of(leg.round, hop.seen, hop.seen) }, Some(at.link.index))
+    let flow = Flow { destination, ..trail::flow_of(leg.round, hop.seen, hop.seen) };
+    if let Route::Via { link, .. } = route
+        && leg.direction == Direction::Request
+        && let Some(step) = published::reply_route(leg, at, flow, link)
+    {
+        return Some(step);
+    }
+    send(leg, at.site, flow, Some(at.link.index))
 }
 
 /// Examines why a parent interface did not pass a frame to the macvlan or ipvlan interface `child`.

@@ -11,12 +11,25 @@ use crate::fixtures::{advice, host};
 
 /// Faults of the host, each with the cause that `explain` must give, and the repair unless `explain` must print one.
 /// `$web` is the container's address.
-const FAULTS: [(&str, &str, Option<&str>); 9] = [
+const FAULTS: [(&str, &str, Option<&str>); 13] = [
     ("ip route add blackhole $web", "no_route", Some("ip route del $web")),
     ("ip route add unreachable $web", "no_route", Some("ip route del $web")),
     ("ip rule add pref 90 iif eth0 to $web prohibit", "no_route", Some("ip rule del pref 90")),
     ("ip route add prohibit 192.168.1.0/25", "no_route", Some("ip route del 192.168.1.0/25")),
-    ("echo 0 >/proc/sys/net/ipv4/conf/eth0/forwarding", "forwarding_disabled", None),
+    ("ip rule add pref 90 from $web prohibit", "no_route", Some("ip rule del pref 90")),
+    ("ip link set docker0 down", "interface_down", None),
+    (
+        "nft 'table ip marks { chain c { type filter hook prerouting priority 0; meta mark set 7; }; }'",
+        "wrong_route",
+        Some("nft delete table ip marks"),
+    ),
+    (
+        "ip route add default dev vpn0 table 9; ip rule add pref 90 from $web lookup 9
+        sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1",
+        "reverse_path_filter",
+        Some("ip rule del pref 90; sysctl -w net.ipv4.conf.all.rp_filter=2"),
+    ),
+    ("sysctl -w net.ipv4.conf.eth0.forwarding=0", "forwarding_disabled", None),
     ("ip route add 172.16.0.0/12 dev vpn0 table 52", "wrong_route", None),
     ("ip route add 192.168.1.0/24 dev vpn0 table 52", "asymmetric_route", None),
     ("iptables -I DOCKER-USER -i eth0 -j DROP", "firewall_drop", None),
@@ -47,7 +60,9 @@ fn explain_names_the_hosts_routes_and_firewalls() {
     let server = start(&lan);
     let url = format!("http://{}", server.resolve("web"));
     let web = server.node.inside("web", "hostname -i");
-    let run = |script: &str| shell(&lan.host, &format!("web={}; {script}", web.trim()));
+    // A test host need not have procps.
+    let prelude = format!(r#"sysctl() {{ busybox sysctl "$@"; }}; web={}"#, web.trim());
+    let run = |script: &str| shell(&lan.host, &format!("{prelude}; {script}"));
     run("ip link add vpn0 up type veth peer name far; ip link set far up; ip rule add pref 5270 lookup 52");
 
     run("ip address add 198.51.100.10/24 dev vpn0");
@@ -60,11 +75,10 @@ fn explain_names_the_hosts_routes_and_firewalls() {
         assert!(!opens(&server), "{fault}");
         let report = server.explain(&url);
         assert_eq!(report["cause"], cause, "{fault}: {report:#}");
-        if let Some(repair) = repair {
-            run(repair);
-        } else {
-            advice::follow(&server.node.daemon, report["fix"].as_str().unwrap());
-        }
+        match repair {
+            Some(repair) => run(repair),
+            None => run(&advice::command(report["fix"].as_str().unwrap(), "")),
+        };
         until(&format!("the URL opens after the repair of `{fault}`"), || opens(&server));
     }
 
