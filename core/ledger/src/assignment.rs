@@ -36,7 +36,8 @@ impl PreviousAssignment {
         let (label, value) = COMPOSE_SERVICE;
         Self {
             addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
-            // Another container could inherit a static MAC address, and then prevent its owner from starting.
+            // A remembered MAC address can pass to another container. If the user chose it, its owner could then not
+            // start, so a static one is not remembered.
             mac: if endpoint.static_mac { None } else { endpoint.ep_iface.mac },
             fixed: endpoint.fixed,
             is_service: endpoint.options.labels.get(label).is_some_and(|found| found == value),
@@ -75,7 +76,8 @@ impl Holder {
             Some(_) => container.name.as_ref().or(aliases.first()).or(name),
             None => name.filter(|name| !is_generated(name.as_str())).or(container.name.as_ref()),
         };
-        // The test container of `setup` never returns, so it is not one of those that Docker may start again.
+        // Docker's containers are remembered even without a name, because Docker may start them again. The test
+        // container of `setup` never returns, so it is recorded without a runtime.
         let is_test = name.is_some_and(|name| name.as_str().starts_with(model::setup::CONTAINER_PREFIX));
         let runtime = if is_test { None } else { runtime };
         let name = name.filter(|name| !is_generated(name.as_str())).cloned();
@@ -84,7 +86,10 @@ impl Holder {
         Self { runtime, container, host: None, ifname, fingerprint: 0, is_exposed: false }
     }
 
-    /// Gives the holder of an exposed address the identity that its container has when its runtime attaches it.
+    /// Marks the holder as exposed if there is a `target`, and takes the runtime from it.
+    ///
+    /// An exposed endpoint is outside its container, and no runtime owns it. With the target's runtime, it has the
+    /// container's identity, so the container gets the same address if it later joins the network itself.
     #[must_use]
     pub fn exposing(self, target: Option<&ExposedTarget>) -> Self {
         match target {

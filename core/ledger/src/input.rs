@@ -20,7 +20,8 @@ pub enum Input {
     Withdraw(String),
     /// An endpoint takes the address. It must satisfy [`crate::Slot::proof`] before it saves its record or sends.
     Attach(Place, EndpointId),
-    /// The endpoint was attached without the store. The pool is not really full, so even a job only lends its address.
+    /// The endpoint was attached during a store outage, possibly with an address that is kept for another container.
+    /// The pool may still have free addresses, so that container remains the owner, even if it is a finished job.
     Lend(String),
     /// The store has committed the write that a [`Proof::Write`] asked for, at this revision.
     Granted(Ticket, u64),
@@ -30,7 +31,8 @@ pub enum Input {
         key: String,
         /// What is known about the container, or `None` if it never got to use the address.
         stop: Option<Box<Stop>>,
-        /// Whether the store is reachable. If not, even an unwanted address is saved, because no other can be had.
+        /// Whether the store is reachable. During an outage, the host cannot claim new addresses, so it saves its proof
+        /// even for an address that it would otherwise give back.
         is_online: bool,
     },
     /// The endpoint's interface and local record are gone.

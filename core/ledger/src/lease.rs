@@ -37,7 +37,8 @@ impl Slot {
     pub fn kept_leases(&self) -> Option<(&Leases, &Tenancy)> {
         let kept = self.leases.as_ref()?;
         let tenancy = self.tenancies.iter().find(|tenancy| tenancy.sequence == kept.tenancy)?;
-        // A user without privileges could otherwise drain the server's pool.
+        // A kept lease occupies an address in the server's pool. An unprivileged user could drain the pool by starting
+        // and stopping containers, so no lease is kept for a rootless one.
         let may_return = tenancy.rank() != Rank::Gone && !tenancy.assignment.holder.container.rootless;
         may_return.then_some((&kept.leases, tenancy))
     }

@@ -151,14 +151,16 @@ impl Ledger {
         }
 
         if slot.is_remembered() {
-            // No reply or revision applies to the next use.
+            // The address is no longer this host's, but replies about it may still arrive. Invalidate its tickets and
+            // forget its revision, so that neither affects the next use.
             slot.sequence = self.sequence;
             slot.as_of = 0;
             if slot.tenancies.is_empty() && !slot.is_unsaved {
                 return;
             }
         } else if slot.is_idle() {
-            // A borrower can be on another network of the same LAN.
+            // Networks on one LAN share their addresses, so a borrower may have moved the slot to its own network. Now
+            // that the address is idle, move it back to the network of its owner.
             let kept = slot.tenancies.iter().filter(|tenancy| tenancy.keep != Keep::No);
             if let Some(owner) = kept.max_by_key(|tenancy| tenancy.right()) {
                 slot.place.network = owner.network.clone();
@@ -197,7 +199,8 @@ impl Ledger {
         let is_additional = self.get(&place.key).is_none_or(|slot| slot.keep() == Keep::No);
         self.hand_over(place.clone(), |slot| slot.user = Some(endpoint));
 
-        // Jobs make way at a start, because at a shutdown every container must keep its address.
+        // The host now holds one more address, so it may be keeping too many for finished jobs. They expire here and
+        // not at a stop, because a shutdown stops all containers, and each must keep its address for the next boot.
         if is_additional {
             self.expire_surplus(place, Class::Job);
         }
@@ -243,7 +246,8 @@ impl Ledger {
     }
 
     fn release(&mut self, slot: &mut Slot) {
-        // The other host may have the same lease, because a container takes its client identifier along when it moves.
+        // Another host may have recalled the address because the container has moved there. The container keeps its
+        // client identifier, so a DHCPRELEASE from here would end the lease that it uses there. Just forget the leases.
         if slot.is_recalled() {
             slot.leases = None;
         }

@@ -51,7 +51,8 @@ impl Ledger {
         let kept = self.tenancies(network).filter(|(_, tenancy)| tenancy.keep != Keep::No);
         for key in keys(kept.map(|(slot, _)| slot)) {
             self.revise(&key, |tenancy| {
-                // Without a removal of their own, even containers that look like jobs may be recreated.
+                // The reservation ends because of the network, which says nothing about whether the container is gone
+                // for good. Expect it back, even if it looks like a job.
                 if tenancy.network == *network && tenancy.keep != Keep::No {
                     tenancy.is_expected = true;
                     tenancy.demote(Keep::No);
@@ -65,7 +66,8 @@ impl Ledger {
         self.update(&place.key, |ledger, slot| {
             if slot.tenancies.iter().all(|known| is_news(&hint, known)) {
                 slot.add_tenancy(Tenancy::from_hint(place.network, hint, ledger.sequence));
-                // If that has replaced their tenancy, the leases have moved to the other host with their container.
+                // If the container has since run on another host, the hint has replaced the tenancy that the kept
+                // leases belong to. They moved with the container, so drop them before `update` releases them.
                 if slot.user.is_none() && slot.kept_leases().is_none() {
                     slot.take_leases();
                 }
@@ -96,7 +98,10 @@ impl Ledger {
         }
     }
 
-    /// Counts the running containers of a lower class, which are no sign that one of `class` was replaced.
+    /// Counts the running containers of a lower class than `class`.
+    ///
+    /// Each running container normally lowers the number of kept addresses, because it may have replaced a stopped one.
+    /// A job does not replace a service, so it must not cost a stopped service its address.
     fn running_below(&self, place: &Place, class: Class) -> usize {
         self.slots()
             .filter(|slot| slot.user.is_some() && slot.place.network == place.network)
@@ -147,7 +152,8 @@ fn is_news(hint: &PreviousAssignment, known: &Tenancy) -> bool {
     let old = &known.assignment;
     let is_same_host = old.holder.host == hint.holder.host;
     if !old.holder.is_same_container(&hint.holder) {
-        // The identity of an unidentified container may have been assumed.
+        // The hint may still describe the same run: `assume_identity` can name an unidentified container in the ledger
+        // while its hint has no name. Recognize that case by the host and the creation time.
         return hint.holder.container.name.is_some() || !is_same_host || old.created != hint.created;
     }
     known.keep == Keep::No && (known.is_hint || !is_same_host) && hint != old

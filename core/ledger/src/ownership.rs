@@ -37,7 +37,8 @@ impl Ledger {
         let is_owner = slot.is_owned_by(&new.assignment.holder);
         let is_on_loan = slot.tenancies.iter().any(|old| old.is_lent);
         for old in &mut slot.tenancies {
-            // A borrower has no right of its own to lend.
+            // If the address is already on loan, the earlier users include borrowers. Only the original lender may
+            // remain the owner, or a borrower would gain the same right as soon as another one follows it.
             let is_lender = old.is_lent || !is_on_loan;
             old.is_lent = is_lender && !is_owner && !is_dictated && remains_owner(old, &new, is_online);
             if !old.is_lent {
@@ -47,12 +48,15 @@ impl Ledger {
         if let Some(leases) = leases {
             self.keep_leases(slot, &new, leases);
         }
-        // The mark is saved with the stop, whereas a crash can bring the forgotten addresses back.
+        // A container should return to its latest address, unless that was a stopgap. Its earlier addresses are erased
+        // from disk only later, so after a crash, their presence does not show which case applies. `is_stopgap` does,
+        // because it is saved with this stop.
         new.is_stopgap = self.forget_earlier_addresses(slot, &new);
         slot.add_tenancy(new);
         slot.offer = None;
 
-        // A container displaces only others of its own class.
+        // Keeping this address may exceed the bound for its class, in which case only addresses of that class expire.
+        // The bound for jobs is enforced in `attach` instead.
         if !slot.is_expendable() {
             self.expire_surplus(&slot.place, slot.class());
         }
@@ -87,7 +91,9 @@ impl Ledger {
     }
 }
 
-/// Returns whether `old` is a use by the interface of `new` that preceded `current`. Replicas share their identity.
+/// Returns whether `old` is a use by the interface of `new` that preceded `current`.
+///
+/// The replicas of a group share one identity, so `old` could be another replica's. They never match.
 fn is_earlier_use(old: &Tenancy, new: &Tenancy, current: &Slot) -> bool {
     let before = &old.assignment.holder;
     let after = &new.assignment.holder;
@@ -102,7 +108,9 @@ fn is_earlier_use(old: &Tenancy, new: &Tenancy, current: &Slot) -> bool {
 fn remains_owner(old: &Tenancy, new: &Tenancy, is_online: bool) -> bool {
     match old.rank() {
         Rank::Gone => false,
-        // In a full pool, a job's address is taken for good. A restart of the daemon forgets `Input::Lend`.
+        // A finished job loses its address for good if the pool was full, but only lends it if it was taken during a
+        // store outage. `Input::Lend` marks the second case, but only in memory. The daemon may have restarted since,
+        // so a stop during an outage counts as a loan too.
         Rank::Finished => old.is_lent || !is_online,
         Rank::Removed if old.keep == Keep::No => old.purpose() != Class::Job && new.purpose() == Class::Job,
         Rank::Removed | Rank::Stopped => true,

@@ -71,7 +71,8 @@ impl Ledger {
         }
 
         let Some(own) = slot.tenancy_of(holder) else { return slot.rank() == Rank::Gone };
-        // A borrower gets the address again only if it would otherwise borrow another one.
+        // If `holder` only borrowed the address, it should leave it to the owner. The exception is a request that may
+        // displace a stopped container: it has to borrow anyway, so it may as well borrow the same address.
         slot.is_owned_by(holder) || (own.keep != Keep::No && reach.may_displace && may_reassign(slot, reach))
     }
 }
@@ -81,7 +82,8 @@ fn may_reassign(slot: &Slot, reach: Reach) -> bool {
         return false;
     }
     if reach.is_offline {
-        // The pool is not really full, and the owner of a static address could not start with any other.
+        // During an outage, only the addresses that this host holds are usable, although the pool may have free ones.
+        // That does not justify taking a static address, whose owner could not start with any other.
         return slot.is_held && !slot.is_static() && (reach.may_displace || slot.rank() == Rank::Gone);
     }
     match slot.rank() {

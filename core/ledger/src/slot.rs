@@ -193,7 +193,8 @@ impl Slot {
     pub(crate) fn add_tenancy(&mut self, new: Tenancy) {
         self.tenancies.retain(|old| !old.assignment.holder.is_same_container(&new.assignment.holder));
 
-        // Among equals, the earliest stays, so that no series of jobs can erase what preceded it.
+        // A full slot drops its weakest tenancy, but never the one that has the leases. Among equals, it drops the
+        // latest. Otherwise, a series of jobs would push out the container that had the address before them.
         let leaseholder = self.leases.as_ref().map(|kept| kept.tenancy);
         let others = self.tenancies.iter().enumerate().filter(|(_, old)| Some(old.sequence) != leaseholder);
         let weakest = others.rev().min_by_key(|(_, old)| (old.is_lent, old.merit()));
@@ -273,7 +274,8 @@ impl Slot {
     }
 
     pub(crate) fn needs_release(&self) -> bool {
-        // An offer must not shield the record of a lost claim, which a restart would take for proof.
+        // If the claim was lost, the local record may still say that this host holds it, and a restarted daemon would
+        // take that for proof. The record must therefore go even while the address is offered to Docker.
         let has_false_record = self.may_have_record && !self.is_held && self.claim.is_none();
         (self.is_idle() && self.is_unwanted()) || (self.user.is_none() && has_false_record)
     }
@@ -285,7 +287,8 @@ impl Slot {
         if self.needs_release() {
             return true;
         }
-        // A container that moves to another host may ask for its address before its detach has finished here.
+        // What remains is to refuse a recall. A container that moves to another host may ask for its address before its
+        // detach has finished here. A refusal would cost it the address, so the answer waits for the detach.
         self.is_recalled() && !self.is_stopping
     }
 

@@ -77,7 +77,7 @@ pub struct Tenancy {
     pub(crate) run_seconds: u64,
     /// Orders the stops on this host without a clock.
     pub(crate) sequence: u64,
-    /// Whether the tenancy is known only from the store, which also makes it durable.
+    /// Whether the tenancy is known only from the store. The store keeps it, so it is left out of the local record.
     #[serde(skip)]
     pub(crate) is_hint: bool,
 }
@@ -98,7 +98,8 @@ impl Tenancy {
             sequence,
             is_hint: true,
         };
-        // Only a Docker container's own host learns whether it was run with `--rm`.
+        // A removed Docker container is expected back unless it was a job that ran with `--rm`. Only its own host
+        // learns that, so assume that any named Docker container in a hint may return.
         let holder = &tenancy.assignment.holder;
         let is_docker = holder.runtime == Some(Runtime::Docker) && holder.container.name.is_some();
         tenancy.is_expected = is_docker || tenancy.purpose() != Class::Job;
@@ -162,7 +163,8 @@ impl Tenancy {
     pub(crate) fn merit(&self) -> (Rank, bool, Keep, Class, bool, Option<u32>) {
         // Run times count by their magnitude, so that similar jobs are equal.
         let seconds = if self.class() == Class::Job { self.run_seconds } else { SERVICE_SECONDS };
-        // Lending the same address again leaves the others alone.
+        // Among otherwise equal containers, one that has already lent its address gives way first. Successive borrowers
+        // then reuse that address instead of each displacing another container.
         (self.rank(), self.assignment.fixed, self.keep, self.class(), !self.is_lent, seconds.checked_ilog2())
     }
 
