@@ -273,7 +273,8 @@ fn record_lease(
 ) -> Result<(Network, HeldLease), Error> {
     let had_foreign_routes = routes::remove_foreign_routes(cx, network, id, attachment, &mut held.lease);
     if had_foreign_routes && routes::awaits_sandbox(cx, attachment) {
-        // The renewal adds the routes that turn out to be harmless.
+        // The container's other networks are not known yet, so routes into any network were removed. Renew early, to
+        // restore those that turn out to be harmless once the interface is in its sandbox.
         held.renew_soon(system::now());
     }
 

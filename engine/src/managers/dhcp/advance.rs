@@ -38,11 +38,14 @@ impl DhcpManager {
     }
 }
 
-/// Returns the lease that the ledger keeps on `address`, which is all a restart leaves of a returning client's advance.
+/// Returns the lease that the ledger keeps on `address`, as a substitute for an advance that was lost.
+///
+/// An advance is lost if the daemon restarts between Docker's `RequestAddress` and `CreateEndpoint`. If the container
+/// has run before, the ledger still has its lease.
 pub(crate) fn lost_advance(cx: &Context, network: &Network, address: Ipv4Addr) -> Option<HeldLease> {
     let registry = cx.registry.lock();
     let (leases, _) = kept::slot_at(&registry, network, address).filter(|slot| slot.is_idle())?.kept_leases()?;
-    // No server may have confirmed it.
+    // It is unknown whether a server confirmed the lost lease, so mark this one as unconfirmed.
     Some(HeldLease::new(Lease { renew_after: 0, ..leases.v4.clone() }))
 }
 

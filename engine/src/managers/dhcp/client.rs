@@ -124,7 +124,8 @@ pub(super) fn describe_silence(lan: &LanInterface, Problem { code, reason, hint 
 }
 
 fn host_runs_server(cx: &Context) -> bool {
-    // Concurrent callers would take each other's socket for a server's.
+    // The test binds the DHCP server port to see whether it is in use. Without the lock, concurrent callers would
+    // mistake each other's socket for a server's.
     static TESTING: Mutex<()> = Mutex::new(());
     let _guard = TESTING.lock();
     let port = cx.kernel.reserve_port((Ipv4Addr::UNSPECIFIED, dhcp::SERVER_PORT).into(), PortProtocol::Udp);

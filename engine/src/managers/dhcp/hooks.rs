@@ -18,7 +18,8 @@ impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
         self.load_settings(cx)?;
         self.load_leases(cx)?;
-        // The other managers would otherwise remove the routes and rules for these addresses.
+        // Containers still have their SLAAC and DHCPv6 addresses from before the restart. Read them now, or the other
+        // managers would remove the routes and rules for those addresses.
         self.refresh_learned_addresses(cx);
         Ok(())
     }

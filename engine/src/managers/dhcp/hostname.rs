@@ -23,7 +23,8 @@ const SHORT_ID_LEN: usize = 12;
 pub(super) struct LocalNames {
     /// The best one comes first.
     pub(super) held: Vec<String>,
-    /// The names that others rely on. They stay here while the endpoint exists, because those others come and go.
+    /// The names not to send, because a device or another project's container uses them. Those come and go, so a name
+    /// stays here for as long as the endpoint exists.
     pub(super) avoided: BTreeSet<String>,
 }
 
@@ -44,7 +45,8 @@ impl DhcpManager {
         held: &HeldLease,
     ) -> bool {
         let HeldLease { lease, hostname: Some(name), .. } = held else { return false };
-        // A query to a server that may be gone would delay the search for another.
+        // The lookup below goes to the lease's server. If the lease is in doubt, that server may be gone, and waiting
+        // for it would delay the search for another. In that case, only a name that is new is checked.
         let is_in_doubt = held.problem.is_some() || held.doubted_since.is_some() || held.is_unconfirmed();
         let is_new = lease.client.hostname.as_ref() != Some(name);
         if !network.settings.mdns || is_own(endpoint, name) || (is_in_doubt && !is_new) {
@@ -81,7 +83,9 @@ impl DhcpManager {
 }
 
 /// Returns whether `name` is the container's hostname or name, which its user expects the server to have.
-/// An exposed container was named for a private bridge.
+///
+/// This is never true for an exposed service. Its container is not on the LAN, and its name was chosen for a private
+/// bridge. Sent unchecked, a name such as `nas` could take over the DNS record of a real device.
 fn is_own(endpoint: &Endpoint, name: &str) -> bool {
     let mut own = chosen_hostname(&endpoint.container).into_iter().chain(container_name(&endpoint.container));
     endpoint.exposed.is_none() && own.any(|own| own.eq_ignore_ascii_case(name))
@@ -135,7 +139,8 @@ pub(super) fn of_running(
 fn previous_name(registry: &Registry, network: &Network, container: &Container, client: MacAddr) -> Option<String> {
     let slot = kept::slot_of(registry, network, client)?;
     let (leases, tenancy) = slot.kept_leases()?;
-    // A job can inherit the lease of another.
+    // The client identifier, and with it the lease, may be inherited from another container, such as a finished job.
+    // The name in the lease is then that container's, and must not be reused.
     if container.name.is_none() || tenancy.assignment.holder.container.name != container.name {
         return None;
     }

@@ -35,7 +35,8 @@ impl DhcpManager {
     ) -> Identity {
         let holder = request.holder();
         let own = request.previous.dynamic().find(|old| old.holder.is_same(&holder));
-        // The server grants an address only to the client that holds it, so a requested one identifies the client.
+        // A server grants a leased address only to the client that holds the lease. With the `ip` option, derive the
+        // identifier from the address, so that whichever container requests it next is the same client.
         if let Some(client) = request.mac.or(request.options.ip.map(MacAddr::from_ipv4)) {
             return Identity { client, previous_address: own.and_then(leased_address) };
         }

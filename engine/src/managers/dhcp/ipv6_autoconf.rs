@@ -132,7 +132,8 @@ impl DhcpManager {
                 save_lease6(cx, endpoint, &lease)?;
                 let before = held.map(|held| held.lease.address);
 
-                // The kernel reports the address at once, and behind a guard, it counts only with its lease.
+                // Adding the address causes a kernel event, on which another thread runs `observe_link`. For a guarded
+                // container, that ignores a DHCPv6 address without a lease, so hold the lock until the lease is set.
                 let observing = self.observing.lock();
                 assign_address6(cx, endpoint, link, before, &lease)?;
                 self.set_lease6(&endpoint.id, HeldLease6::new(lease));
@@ -222,10 +223,12 @@ impl DhcpManager {
         link: &ObservedLink,
     ) -> Option<LeaseClient> {
         let known = self.lease(&endpoint.id).map(|held| held.lease.client);
-        // The daemon sends from this address, so a container must not get to choose it.
+        // The daemon sends DHCPv6 messages from this MAC address. A container may have changed that of its interface to
+        // pose as another device, so prefer the recorded one.
         let mac = endpoint.ep_iface.mac.or(link.info.mac)?;
         let known = known.unwrap_or_else(|| LeaseClient::new(mac, mac));
-        // Only the IPv4 lease's server can be asked whether a service's name is free.
+        // A service's name may belong to a device, and only the IPv4 lease's server is asked about that. Reuse the name
+        // in that lease. Without one, fall back on the container's own name, which needs no such check.
         let local_name = known.hostname.clone().or_else(|| self.own_local_name(endpoint));
         let hostname = hostname::of_running(cx, network, endpoint, local_name).or(known.hostname);
         Some(LeaseClient { mac, hostname, ..known })

@@ -12,7 +12,8 @@ use crate::schema;
 
 /// Returns a test for the addresses on the LAN of `network`.
 ///
-/// A network that was recreated while the server is down has yet to learn its subnet, but has its predecessor's name.
+/// Comparing claim keys is not enough, because a network that was recreated while the server is down has yet to learn
+/// its subnet. The addresses that were used on earlier networks of the same name therefore count too.
 pub(super) fn is_on_lan<'a>(registry: &Registry, network: &'a Network) -> impl Fn(&Slot) -> bool + use<'a> {
     let lineage = lineage::networks(registry, network);
     move |slot| {

@@ -49,7 +49,8 @@ impl DhcpManager {
 
     /// Records the settings in a lease that an endpoint uses, if they are the first from its server and subnet.
     ///
-    /// A server can give one client its own gateway or DNS servers, so any other difference only prompts an offer.
+    /// A server can give one client its own gateway or DNS servers, so a later lease that differs does not prove that
+    /// the LAN has changed. It only makes the next server check ask for an offer, whose settings are then recorded.
     pub(super) fn remember_lease_settings(&self, cx: &Context, network: &NetworkId, lease: &Lease) {
         let settings = LanSettings::from(lease);
         let known = self.lan_settings.lock().get(network).cloned().flatten();

@@ -65,7 +65,8 @@ fn learners<'a>(registry: &Registry, endpoints: impl Iterator<Item = &'a Endpoin
 
 /// Returns the IPv6 addresses of `link` that belong to the endpoint, although Trunkline did not allocate them.
 ///
-/// The kernel does not mark temporary addresses as advertised, nor any address before Linux 5.18.
+/// This considers all of the interface's addresses, and not only those marked as coming from a router advertisement.
+/// The kernel does not set that mark on temporary addresses, nor on any address before Linux 5.18.
 fn own_addresses(
     network: &Network,
     endpoint: &Endpoint,
@@ -93,7 +94,8 @@ fn own_addresses(
 
 /// Returns the prefixes that routers have advertised for the link itself.
 fn on_link_prefixes(network: &Network, endpoint: &Endpoint, link: &ObservedLink) -> BTreeSet<IpNet> {
-    // Such a container could invent a prefix to widen its own policy.
+    // A container with its own user namespace may be able to add addresses and routes. Policies use these prefixes, so
+    // a guarded one could invent a prefix to widen its own policy.
     if endpoint.is_guarded(network) && endpoint.has_user_namespace() {
         return BTreeSet::new();
     }

@@ -46,7 +46,8 @@ pub(crate) struct Advance {
     pub(crate) address: Ipv4Addr,
     /// Whether the user chose the address.
     pub(crate) is_requested: bool,
-    /// The lease and the ID that it is saved under. A requested address may be leased only with its endpoint.
+    /// The lease and the ID that it is saved under. It is `None` if the user requested an address in a known subnet,
+    /// which is leased only when Docker creates the endpoint.
     pub(crate) lease: Option<(EndpointId, HeldLease)>,
     pub(crate) since: Instant,
 }

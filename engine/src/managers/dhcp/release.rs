@@ -76,7 +76,8 @@ impl DhcpManager {
         }
 
         if kept::slot_of(&registry, network, client).is_none() {
-            // A server does not give a reserved address to a new MAC address while the old one has it.
+            // This client has no kept lease, but its container may have one under an earlier MAC address. Release that,
+            // because a server does not give a reserved address to a new MAC address while the old one has it.
             keys.extend(own_leases(&registry, network, request));
             let previous = preferred.and_then(|address| kept::slot_at(&registry, network, address));
             if let Some(slot) = previous.filter(|slot| is_taken_by_job(slot, &request.holder())) {
@@ -127,7 +128,7 @@ pub(super) fn end_unless_kept(registry: &mut Registry, network: &Network, leases
 /// Returns the keys of the addresses that are still leased to the interface that `request` replaces.
 fn own_leases(registry: &Registry, network: &Network, request: &EndpointRequest) -> Vec<String> {
     let holder = request.holder();
-    // The replicas of a group share their name.
+    // The replicas of a group share their name, so a lease under that name may be another replica's, and must stay.
     let is_own = |old: &Holder| old.is_same(&holder) && old.ifname == holder.ifname && holder.container.group.is_none();
 
     let mut keys = Vec::new();
@@ -151,7 +152,8 @@ fn is_taken_by_job(slot: &Slot, owner: &Holder) -> bool {
 
 /// Returns a network through which the lease on `place` can be released. Its own may have been removed.
 ///
-/// Returns `None` if another host has the address. A container takes its client identifier along when it moves there.
+/// Returns `None` if another host has claimed the address. The container may have moved there with its client
+/// identifier, in which case a release would end the lease that it is using.
 fn network_of(registry: &Registry, place: &Place) -> Option<Network> {
     if registry.addresses.is_remote_claim(&place.key) {
         return None;

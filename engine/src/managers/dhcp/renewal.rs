@@ -238,7 +238,8 @@ impl DhcpManager {
         let had_foreign_routes = routes::remove_foreign_routes(cx, network, &endpoint.id, attachment, &mut lease);
         let is_incomplete = had_foreign_routes && routes::awaits_sandbox(cx, attachment);
         if lease.address == before.address && renumber::blocker(cx, endpoint).is_some() {
-            // A later renewal applies any new routes.
+            // The endpoint cannot be changed right now, for example during a store outage. Accept the extension but
+            // keep the old routes, so that a later renewal sees any difference and applies it.
             lease.gateway = before.gateway;
             lease.routes.clone_from(&before.routes);
         } else if lease.address != before.address || routes::routes(network, &lease) != routes::routes(network, before)

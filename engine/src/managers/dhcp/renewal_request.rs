@@ -95,7 +95,9 @@ impl Renewal<'_> {
             outcome => return Ok(outcome),
         };
 
-        // dnsmasq grants a request that names it even if it has reserved another address for the client.
+        // The server may have reserved another address for this client. dnsmasq still grants the old one to a request
+        // that has its server identifier, as the one above did, so the container would never move. Check with an
+        // ordinary renewal, and start over with discovery if the server refuses that.
         let granter = Some(lease.server);
         match self.ask(Goal::Extend(address), granter, CONFIRM_TIMEOUT)?.outcome {
             Outcome::Rejected { .. } => Ok(self.ask(Goal::Obtain(Some(address)), granter, RECLAIM_TIMEOUT)?.outcome),

@@ -178,7 +178,8 @@ fn record_change(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result
     }
     drop(registry);
 
-    // After any other failure, the record may have the address, so it stays with the endpoint.
+    // Only a conflict proves that the record was not written. After any other failure, it may have the new address, so
+    // the endpoint keeps the claim.
     let written = persist::rewrite_endpoint(cx, endpoint, std::slice::from_ref(&claim));
     if written.as_ref().is_err_and(|error| error.kind() == Kind::Conflict) {
         claims::release_address(cx, &endpoint.id, &claim)?;

@@ -188,12 +188,14 @@ impl DhcpManager {
             return Ok(outcome);
         }
 
-        // Another client may have had a response in the meantime.
+        // Shorten the wait by the time for which the server is known to have been silent. Read that again here, because
+        // a response to another client may have reset it in the meantime.
         let mut remaining = timeout - DISCOVER_TIMEOUT;
         if acquisition.is_silence(&outcome) {
             remaining = remaining.saturating_sub(self.silence(&network.id));
         }
-        // A server whose pool is full is silent too.
+        // A server whose pool is full is as silent as one that is down. If it renews a finished job's lease, it is
+        // running, so release that lease to make room, and ask again.
         if let Some((key, lease)) = expendable_lease(cx, network)
             && acquisition.is_renewed(lease)?
         {
@@ -215,7 +217,8 @@ impl DhcpManager {
             return Ok(Outcome::TimedOut(None));
         }
 
-        // The server may only just have returned.
+        // The server is running, but it may have been down until a moment ago, with a pool that is not full. Ask once
+        // more before giving up the lease.
         let outcome = acquisition.ask(Goal::Obtain(preferred), DISCOVER_TIMEOUT)?;
         if !acquisition.is_silence(&outcome) {
             return Ok(outcome);

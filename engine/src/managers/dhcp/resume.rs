@@ -37,7 +37,8 @@ fn is_valid(lease: &Lease) -> bool {
 
 /// Returns how long a server must have been silent before `lease` is resumed.
 ///
-/// Only a probe shows that the address of an invalid lease is free, so the switch port gets time to start forwarding.
+/// If the lease may have expired, another device may have its address, and only a probe can tell. A probe finds nothing
+/// while the switch port is not forwarding yet, so such a lease waits for the full `timeout`.
 pub(super) fn silence_timeout(lease: &Lease, timeout: Duration) -> Duration {
     if is_valid(lease) { timeout.min(SHORT_TIMEOUT) } else { timeout }
 }
@@ -88,7 +89,8 @@ impl DhcpManager {
         let mut known = kept::all(&registry, network);
         known.extend(self.leased(&registry, |_| true).into_iter().map(|(_, held)| held.lease));
         known.retain(|lease| lease.server == server.address);
-        // The lowest and the highest address are the most likely to be reservations outside the pool.
+        // Start from the median of the known leases, because the lowest and the highest address are the most likely to
+        // be reservations outside the pool.
         known.sort_by_key(|lease| lease.address);
         known.dedup_by_key(|lease| lease.address);
         let model = known.get(known.len() / 2)?;
@@ -122,7 +124,7 @@ impl DhcpManager {
             return None;
         }
 
-        // A learned subnet is removed while its containers are stopped.
+        // If the lease's subnet was learned, it may have been removed as unused while the container was stopped.
         let network = subnet::ensure_lease_subnet(cx, network, &lease).ok()?;
         if self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref()).is_some() {
             return None;
@@ -167,7 +169,8 @@ impl DhcpManager {
         }
 
         if network.settings.host_access && host_ip::needed_addresses(cx).contains(&address) {
-            // The host's traffic for its DNS server or store would go to the container, so always probe first.
+            // The host depends on this address, for example as its DNS server or store. Host access would route that
+            // traffic to the container, so probe for the real owner even if the network has probes turned off.
             let mut probing = network.clone();
             probing.settings.probe = true;
             let error = self.probe.ensure_addresses_unused(cx, &probing, &[address]).err()?.to_string();

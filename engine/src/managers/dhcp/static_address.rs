@@ -47,8 +47,9 @@ pub(crate) fn keep_lease_on_reload(cx: &Context, network: &str, request: &mut En
 
 /// Describes the stopped container whose static address is `address`, unless there is none or it is `claimant`.
 ///
-/// A removed container that may return counts too, but only against a container's first lease. The user may have
-/// replaced it with a reservation on the server, which must take effect eventually.
+/// A removed container that may return counts too, but only if `claimant` is new to the network. The user may have
+/// removed it and reserved the address for `claimant` on the server. If the address were always declined, that
+/// reservation would never take effect.
 pub(super) fn stopped_owner(cx: &Context, network: &Network, address: IpAddr, claimant: &Holder) -> Option<String> {
     let registry = cx.registry.lock();
     let key = schema::claim_key(network, address);

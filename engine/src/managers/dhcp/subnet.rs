@@ -138,7 +138,8 @@ fn additional_subnet(cx: &Context, network: &Network, lan: &LanAddress) -> Resul
     }
 
     let mut subnet = Subnet { prefix, ..learned_subnet(&registry, lan) };
-    // Only a lease may name an off-subnet gateway, because a lease's routes are checked for each container.
+    // A gateway outside the subnet needs a route of its own, which could capture traffic for another network of a
+    // container. Only a lease's routes are checked for that, so leave such a gateway to the leases.
     subnet.gateway = subnet.gateway.filter(|gateway| prefix.contains(gateway));
     Ok(subnet)
 }
@@ -194,7 +195,8 @@ pub(crate) fn subnet_from_offer(registry: &Registry, offer: &Lease) -> Subnet {
 
 fn learned_subnet(registry: &Registry, lan: &LanAddress) -> Subnet {
     let mut subnet = Subnet::bare(lan_prefix(lan.address, lan.gateway).into());
-    // The network cannot reserve the address of a gateway that is an endpoint. Each lease supplies that one instead.
+    // A subnet reserves its gateway's address, which it cannot do if the gateway is a container that already has it.
+    // The subnet then has no gateway, and each endpoint takes it from its lease.
     subnet.gateway = lan.gateway.map(IpAddr::V4).filter(|gateway| !is_endpoint_address(registry, *gateway));
     subnet.learned = true;
     subnet

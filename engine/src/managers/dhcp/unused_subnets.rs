@@ -94,8 +94,8 @@ impl DhcpManager {
         let txn = replace(entry.revision, rewrite::rewritten(&entry.value, &changed));
         let Some(revision) = access::unless_conflict(cx.store.commit(txn)).map_err(&failed)? else { return Ok(false) };
 
-        // An attach commits only if the network's record is unchanged, so only one that just preceded the write is
-        // missed.
+        // An attach may have claimed an address between the caller's check and this write, so check again, and restore
+        // the record if so. Later attaches are safe, because they commit only if the network's record is unchanged.
         for subnet in unused {
             if self.is_used(cx, stored, subnet).unwrap_or(true) {
                 cx.store.commit(replace(revision, entry.value.clone())).map_err(&failed)?;

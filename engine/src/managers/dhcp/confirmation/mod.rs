@@ -48,7 +48,8 @@ impl DhcpManager {
             let network = network.clone();
             drop(registry);
 
-            // The carrier may be back already.
+            // After a short loss of carrier, `observe_parent` may find the carrier back already, and see no change.
+            // Record the loss from the event, so that the leases are still confirmed.
             if link.is_some()
                 && let Some(lan) = self.lans.lock().get_mut(&id)
             {
@@ -94,7 +95,8 @@ impl DhcpManager {
         let has_returned = responds && lan.failed_tests >= SILENT_TESTS;
         lan.failed_tests = if responds { 0 } else { lan.failed_tests.saturating_add(1) };
 
-        // A server may learn of the new gateway later, so ask again, but ever less often.
+        // A silent gateway may have been replaced, and the DHCP server may name the new one only later. While the
+        // silence lasts, confirm the leases again, with exponential backoff.
         if has_returned || (lan.failed_tests >= SILENT_TESTS && lan.failed_tests.is_power_of_two()) {
             lan.has_changed = true;
             cx.threads.signal.wake();
