@@ -79,7 +79,8 @@ impl DnsManager {
         let mut found = Vec::new();
         for attachment in containers.iter().flat_map(|container| &container.networks) {
             let Some((endpoint, old, current)) = moved_endpoint(&registry, attachment) else { continue };
-            // The container would not start without the address that it requests, which has its own finding.
+            // If the container requests an address with the `ip` option, the server has refused that address, and the
+            // restart suggested below would fail. `DhcpAddressRefused` reports that case.
             if endpoint.options.ip.is_some() {
                 continue;
             }

@@ -44,7 +44,8 @@ impl Manager for DnsManager {
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        // The DNS server's interface goes with the last endpoint, whose goodbye must be sent first.
+        // Removing the network's last local endpoint also removes the DNS server's interface. Wait for the server
+        // first, because it needs that interface to send the mDNS goodbye for the endpoint's names.
         if network.settings.mdns && cx.registry.lock().endpoints.count_on(&network.id) == 0 {
             self.await_confirmation(cx.changes.cursor());
         }

@@ -171,7 +171,8 @@ fn conflict(
         return None;
     }
     match container {
-        // Many projects have a service called `web` or `db`, so another name settles the matter.
+        // Many projects have a service called `web` or `db`, and only one can hold that name. Losing it to another
+        // container is not worth a finding if this one holds a hostname or an alias instead.
         Some(_) if mdns::is_service(endpoint, label) && holds_chosen_name(endpoint, status) => None,
         Some(name) => Some(name_is_taken(endpoint, label, &format!("container {name}"))),
         None => Some(name_is_taken(endpoint, label, &format!("the device at {address}"))),
@@ -181,7 +182,8 @@ fn conflict(
 /// Describes an endpoint that asks for the host's name, unless it is known by another.
 fn conflict_with_host(cx: &Context, endpoint: &Endpoint, status: &MdnsStatus) -> Option<String> {
     let label = mdns::names(endpoint).into_iter().map(|name| name.label).find(|label| cx.this_host.is_called(label))?;
-    // Monitoring programs get the host's name only in order to display it.
+    // A monitoring container is often given the host's name as its hostname, only so that it displays that name. Nobody
+    // expects to reach it that way, so this is a conflict only if the name is an alias too.
     let is_only_hostname = hostname_label(endpoint).as_ref() == Some(&label)
         && endpoint.aliases.iter().all(|alias| !alias.as_str().eq_ignore_ascii_case(&label));
     if is_only_hostname || has_exposed_name(endpoint, status) || holds_chosen_name(endpoint, status) {
@@ -204,7 +206,7 @@ fn name_is_taken(endpoint: &Endpoint, label: &str, holder: &str) -> String {
     )
 }
 
-/// Returns the name of the container that has `address` on the network `id`, and any other host's.
+/// Returns the name of the container that has `address` on the network `id`, as "NAME on HOST" if it is remote.
 pub(crate) fn container_at(registry: &Registry, id: &NetworkId, address: IpAddr) -> Option<String> {
     let mut neighbors = names::ready_endpoints(registry).filter(|other| other.network == *id);
     let network = registry.networks.get(id)?;

@@ -130,7 +130,8 @@ impl DnsManager {
         subscribers.count == 0 && subscribers.last_seen.elapsed() > STARTUP_GRACE
     }
 
-    /// Returns whether `network` should have a DNS server. A default does not count on a host that runs none.
+    /// Returns whether `network` should have a DNS server. If DNS is enabled only by default, that depends on whether
+    /// this host runs one.
     fn is_expected_on(&self, network: &Network) -> bool {
         network.settings.dns && (self.subscribers.lock().is_expected || is_requested(network))
     }

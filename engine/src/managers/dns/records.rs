@@ -12,7 +12,8 @@ use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
 use crate::registry::{Registry, trust};
 
 impl DnsManager {
-    /// Returns the record of an endpoint, or `None` if its network is unknown. It may also query from `sources`.
+    /// Returns the record of an endpoint, or `None` if its network is unknown. `sources` are additional addresses from
+    /// which the endpoint may send queries.
     pub(super) fn endpoint_record(
         &self,
         cx: &Context,
@@ -22,7 +23,8 @@ impl DnsManager {
     ) -> Option<DnsEndpoint> {
         let network = registry.networks.get(&endpoint.network)?;
         if endpoint.is_guarded(network) {
-            // The container could otherwise pose as another client.
+            // The DNS server identifies a client by its source address, and `sources` come from the container's
+            // interface. It could add a neighbor's address there, so accept only those derived from its MAC address.
             sources.retain(|address| plan::guard::is_autoconfigured(endpoint, *address));
         }
 
@@ -32,12 +34,14 @@ impl DnsManager {
         let availability = self.availability(endpoint);
         let is_local = registry.endpoints.contains_key(&endpoint.id);
         let sandbox = if endpoint.exposed.is_some() {
-            // The container cannot connect through this endpoint, so it must not see the network's names.
+            // An exposed endpoint is not in its container, but in the namespace that all exposed addresses share. The
+            // DNS server treats the endpoints of one sandbox as one client, so it must not be told that namespace.
             None
         } else if is_local && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
             Some(endpoint.attachment.namespace.clone())
         } else {
-            // A redirect starts before Docker has moved the interface.
+            // A Docker container's queries are redirected before Docker moves the interface into it. Until then, the
+            // endpoint is in the host's namespace, so take the container's from the redirect.
             self.redirected_sandbox(&endpoint.id)
         };
 
@@ -127,7 +131,8 @@ fn group_name(container: &Container) -> Option<String> {
 /// Returns the dotted names that were not chosen as DNS names by someone who controls the host: the names of pods,
 /// jobs and groups, which any tenant can choose, and hostnames. They could otherwise shadow public names.
 fn restricted_names(endpoint: &Endpoint) -> Vec<String> {
-    // Exposing a service must not change where any other container's short names lead.
+    // An exposed service's container is not on this network. If its aliases resolved as short names there, exposing a
+    // service could change where other containers' lookups lead. All of them are restricted, with or without a dot.
     if endpoint.exposed.is_some() {
         return endpoint.aliases.iter().map(Name::to_string).collect();
     }

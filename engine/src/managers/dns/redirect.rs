@@ -38,10 +38,11 @@ pub(super) struct Redirects {
 }
 
 impl DnsManager {
-    /// Returns what a Docker endpoint adds to its container's lookups.
+    /// Returns which of its container's lookups the DNS server handles on behalf of a Docker endpoint.
     ///
-    /// Docker queries `--dns` servers from the container, where policies apply. On an internal network, it does not
-    /// report them, and the DNS server must not override them.
+    /// If the user chose servers with `--dns`, forwarding is left to Docker. It queries them from inside the container,
+    /// so policies still apply. On an internal network, Docker does not tell the plugin about `--dns`, so `forward` is
+    /// off there too, to avoid overriding those servers.
     pub(super) fn redirect_of(&self, registry: &Registry, id: &EndpointId) -> Option<Redirect> {
         let uses_host = !registry.runtimes.handoffs.get(id)?.has_dns_servers;
         let endpoint = registry.endpoints.get(id)?;
@@ -163,7 +164,8 @@ impl DnsManager {
     pub(super) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
         let has_server = self.subscribers.lock().is_expected;
         let redirect = self.redirect_of(&cx.registry.lock(), id).unwrap_or_default();
-        // Docker's answers need correcting once a DHCP server moves a container.
+        // If a DHCP server changes a container's address, Docker's resolver keeps answering with the old one. The DNS
+        // server corrects that, so a DHCP network needs the redirect even if its `dns` option is off.
         let has_leases = cx.registry.lock().endpoint_with_network(id).is_some_and(|(network, _)| network.settings.dhcp);
         let is_needed = redirect.all || (has_server && (redirect.names || has_leases));
         let path = if is_needed { joined_path(cx, id) } else { None };
@@ -172,7 +174,8 @@ impl DnsManager {
             None => None,
         };
 
-        // The table comes first, so that it sees the server's first heartbeat.
+        // The table redirects queries only after it has seen a heartbeat from the DNS server. Install it before the
+        // server learns of this sandbox, or it could miss the first one.
         if let Some(sandbox) = &sandbox {
             self.declare(cx, sandbox, Some(id));
         }
@@ -272,7 +275,7 @@ fn sandbox_at(cx: &Context, path: PathBuf) -> Option<SandboxPath> {
 
 fn lacks_heartbeat(cx: &Context, sandbox: &SandboxPath) -> bool {
     let mut table = docker_dns::container(false);
-    // The elements of a dynamic set are normally not read.
+    // Heartbeats are recorded in a dynamic set, and `read_table` skips those. Clear the flag so that it reads them.
     for set in table.sets.values_mut() {
         set.is_dynamic = false;
     }

@@ -33,12 +33,14 @@ impl DnsManager {
         };
 
         for (network, endpoint) in &attached {
-            // Trunkline's server refuses external names on an internal network, so resolvers go on to the gateway.
+            // Also list the network's `via` gateways. On an internal network, Trunkline's server refuses external
+            // names, and the container's resolver then tries the next server.
             extend_unique(&mut resolver.servers, network.settings.via_used_by(&endpoint.ep_iface));
             let Some(lease) = self.leases.dns_of(endpoint) else { continue };
             let leased = lease_settings(&lease);
             extend_unique(&mut resolver.search, leased.search);
-            // musl queries all servers at once and takes the first response, so list more only if they may be needed.
+            // musl queries all servers at once and takes the first response, so a leased server could deny a
+            // container's name before ours answers. List them only if ours is not used, or may be unable to reach them.
             if serving.is_none() || !(is_internal(network) || host_shares_subnet(registry, network, &lease)) {
                 extend_unique(&mut resolver.servers, leased.servers);
             }

@@ -1,7 +1,8 @@
 //! Selects the `.local` names that a container's router may learn too.
 //!
-//! Docker forwards the name of a stopped container upstream. If the router had another project's `db`, that would get
-//! the connections of a project that is only on bridges, whose queries Trunkline never sees.
+//! While a project's `db` is stopped, Docker forwards queries for that name upstream. If the router knew another
+//! project's `db`, the clients would connect to that one. Trunkline never sees the queries of a project that is only on
+//! bridges, so it withholds such names from the router instead.
 
 use model::Endpoint;
 use model::mdns::{self, MdnsStatus};
@@ -23,7 +24,8 @@ impl DnsManager {
         wanted.sort_by_key(|label| Some(label) != hostname.as_ref());
 
         let mut names = Vec::new();
-        // The hostname `mail.example.com` is not in `.local`, but is `mail` on the router.
+        // A hostname with a domain, such as `mail.example.com`, gets no `.local` name, so it is not in `wanted`. The
+        // router should still learn its first label, unless this host or one of its containers has that name.
         if let Some(hostname) = &hostname
             && !wanted.contains(hostname)
             && !cx.this_host.is_called(hostname)
@@ -38,7 +40,9 @@ impl DnsManager {
                 break;
             }
         }
-        // Only another name makes a router forget one, and all that an exposed container has may be in use.
+        // A name that the router has learned may become contested later, and the router forgets it only when the client
+        // sends another. An exposed service has only its aliases, which may all be contested, so add `NAME-container`
+        // as a last resort. The truncation keeps it within the 63 bytes of a DNS label.
         if endpoint.exposed.is_some() {
             names.extend(names.first().map(|name| format!("{name:.53}-container")));
         }
@@ -75,7 +79,8 @@ impl DnsManager {
     }
 }
 
-/// Returns the first label of the container's hostname, unless it is a default one or its service's.
+/// Returns the first label of the container's hostname, unless that is a default one. A container of
+/// `docker compose run` has none either, because it only shares the hostname of its service.
 fn short_hostname(endpoint: &Endpoint) -> Option<String> {
     if !endpoint.is_identified() || endpoint.options.labels.is_one_off() {
         return None;
