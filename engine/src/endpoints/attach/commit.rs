@@ -92,7 +92,8 @@ fn submit_record(cx: &Context, reservation: &Reservation) -> Result<Option<Write
         return Ok(None);
     }
 
-    // An endpoint that was detached during an outage may have had the same name or addresses.
+    // The store may still have the record of an endpoint that was detached during an outage. If that had the same name
+    // or addresses, it would conflict with the new one, so delete such records first.
     obsolete::delete_all(cx)?;
 
     let txn = schema::put_record_and_name(network, &cx.records.stored_form(endpoint), *revision);
@@ -112,7 +113,8 @@ fn await_record(cx: &Context, endpoint: &Endpoint, write: &mut Option<Write>) ->
     slots::grant(&mut registry, tickets, commit.revision);
     drop(registry);
 
-    // The copy follows the claims, because after a power cut it lets this host reuse the addresses on its own.
+    // After a power cut, the host takes the local copy as proof that the addresses are its own, and reuses them without
+    // the store. The copy must therefore be saved only after the claims are committed.
     cx.records.save_local_copy(endpoint).map_err(Error::store("record container", endpoint.display_name()))
 }
 
@@ -125,7 +127,8 @@ fn create_link_and_record(
 ) -> Result<Option<LinkRef>, Error> {
     let Reservation { network, endpoint, allocation, .. } = reservation;
 
-    // Replies arrive while the interface is created. A probe may precede the claims, because it has no source address.
+    // Send the last conflict probe first, so that replies arrive while the interface is created. The claims may not be
+    // committed yet, but that is safe, because a probe does not use the address as its source.
     let created = managers.probe.send_final_probe(cx, network, &allocation.chosen).and_then(|probe| {
         // The claims are awaited just before the interface can send, so a host that loses them has sent nothing.
         let link = endpoints::driver_links::create_endpoint_links(
@@ -168,7 +171,8 @@ pub(super) fn roll_back(
     if workload.handoff.is_some()
         && let Err(error) = cx.intents.write(&Intent::endpoint(network, endpoint))
     {
-        // Without an intent, the endpoint must become ready so that it can be removed as abandoned.
+        // A handoff has no intent until now, so nothing would retry this rollback. Mark the endpoint as ready, which
+        // allows it to be removed later as an abandoned handoff.
         cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready);
         return Err(error);
     }

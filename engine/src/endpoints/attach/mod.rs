@@ -52,7 +52,8 @@ impl Workload {
     /// Describes a container whose interface the engine creates and configures in `namespace`.
     pub(crate) fn direct(cx: &Context, spec: &EndpointSpec, namespace: Attachment) -> Result<Self, Error> {
         let mut request = EndpointRequest::read(spec)?;
-        // The engine is the runtime of a `trunkline run` sandbox, and may have generated its name.
+        // A `trunkline run` sandbox has no runtime that supplies a container name, so use the sandbox's. It comes from
+        // the registry because the engine may have generated it.
         if let Some(id) = &namespace.sandbox {
             request.container.name = cx.registry.lock().sandboxes.get(id).map(|sandbox| sandbox.name.clone());
         }
@@ -71,7 +72,7 @@ impl Workload {
         if let Some(handoff) = &self.handoff {
             addresses.extend(handoff.assigned.addresses().map(|address| address.addr()));
         }
-        // A static address on a DHCP network is both.
+        // On a DHCP network, a Docker container's static address is both requested and assigned, so it appears twice.
         addresses.dedup();
         addresses
     }

@@ -1,6 +1,7 @@
 //! Asks the other hosts about addresses whose use the store may not show.
 //!
-//! Only a host that uses an address objects, so an outdated cache refuses nothing.
+//! This host's cached records may be outdated, so they are no reason to refuse an address. An attach fails only if
+//! another host replies that it is using the address.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -53,7 +54,8 @@ fn find_conflict(cx: &Context, mut hosts: Vec<HostId>, network: &Network, addres
     }
 
     hosts.retain(|host| *host != cx.this_host.id);
-    // Silent hosts must not use up the time of those that can object.
+    // Ask the hosts that seem to be down last. Their timeouts could otherwise use up `TIME_LIMIT` before a running host
+    // is asked.
     let registry = cx.registry.lock();
     hosts.sort_by_key(|host| registry.hosts.get(host).is_some_and(|known| known.liveness.is_down()));
     drop(registry);

@@ -59,7 +59,9 @@ pub(super) fn reserve(
 
     let mut endpoint =
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
-    // With ipvlan, nothing else keeps an unidentified container from inheriting a requested address.
+    // A Docker container that cannot be identified may be given a stopped one's assignment as a guess, but must not get
+    // an address that was requested with the `ip` option. With macvlan, `static_mac` prevents that by withholding the
+    // MAC address that has the lease. An ipvlan endpoint has none, so its IP address is marked as static instead.
     let is_pinned = workload.handoff.is_some() && endpoint.options.ip.is_some() && endpoint.ep_iface.mac.is_none();
     let is_static = allocation.is_static || static_address::requested(&network, &workload.request).is_some();
     endpoint.fixed = is_static || is_pinned;
@@ -95,7 +97,9 @@ fn admit(managers: &Managers, registry: &Registry, network: &Network, endpoint: 
 
 fn assign_route_priority(registry: &Registry, endpoint: &mut Endpoint, priority: u32) {
     if let Some(metric) = &mut endpoint.options.metric {
-        // Each retry lowers a metric that is in use, because the kernel prefers the later of two equal routes.
+        // If another interface already has a default route with the requested metric, the attach is retried with a
+        // higher `priority`. Of two equal routes, the kernel would prefer the later one, so lower the metric to get the
+        // same order.
         *metric = metric.saturating_sub(priority);
         endpoint.route_priority = priority;
     } else {

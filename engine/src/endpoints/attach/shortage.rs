@@ -16,7 +16,8 @@ const MAX_OUTAGE_RETRIES: u32 = 4;
 /// Maximum number of retries in a full pool, where concurrent requests may take the addresses that this one frees.
 const MAX_ROUNDS: u32 = 64;
 
-/// The remedies that one request has tried. Runtimes try to start a container only once.
+/// The remedies that one request has tried. Runtimes do not retry a failed start, so a request goes through all
+/// remedies before it fails.
 pub(crate) struct Shortage {
     started: Instant,
     outages: u32,
