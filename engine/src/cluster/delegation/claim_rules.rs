@@ -69,7 +69,8 @@ impl Review<'_> {
                 let old = self.record_before::<Claim>(&key)?;
                 new.reviewed = old.is_none_or(|old| old.reviewed || !old.is_in_ledger_of(self.host));
             }
-            // A recall must not add unknown fields to another host's claim.
+            // To recall an address, a client rewrites another host's claim. The review compares only the fields that it
+            // knows, so serialize the claim again, which drops any others that the client has added.
             self.put(key, new.value());
         }
         Ok(())
@@ -115,7 +116,8 @@ impl Review<'_> {
         let Some(old) = Claim::read(&entry.value) else { return Ok(false) };
 
         match new {
-            // Any host may ask for an address. Its host decides.
+            // A client may write another host's claim only to change its recall, which asks for the address. That host
+            // decides whether to give it up.
             Some(new) if new.host != *self.host => return Ok(Claim { recall: old.recall, ..new } == old),
             Some(new) if old.host == *self.host && old.host_access == new.host_access => return Ok(true),
             _ => {}
@@ -132,7 +134,10 @@ impl Review<'_> {
         self.may_take_over(&entry, &old.host, has_failover)
     }
 
-    /// Returns whether the claim `key` may fail over. A client cannot decide that by adding a network to the same LAN.
+    /// Returns whether the claim `key` may fail over.
+    ///
+    /// Networks on one LAN share their claims, so a client could add one with `failover` to take addresses from the
+    /// others. The option of a client's network therefore counts only if all of these networks have it.
     fn has_failover(&mut self, key: &str) -> Verdict {
         let mut networks = self.networks()?;
         networks.retain(|network| schema::claimed(key, std::iter::once(network)).is_some());
@@ -148,7 +153,9 @@ impl Review<'_> {
         if let Some(network) = &old.host_access {
             candidates.insert(host_addresses::key(network, &old.host));
         } else if !old.reviewed || old.host != *self.host {
-            // Members write endpoints without a review, and the owner may have become one.
+            // Only reviews update the list of users, and members write their endpoints without one. The list may be
+            // incomplete if the claim itself was not reviewed, or if its owner is another host, which may be a member
+            // by now. Search the endpoints too.
             candidates.extend(self.search_users(key, &old.host)?);
         }
         Ok(!self.users_among(key, candidates)?.is_empty())

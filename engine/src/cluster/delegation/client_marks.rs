@@ -24,7 +24,8 @@ impl Review<'_> {
             }
         } else {
             new.client = Some(self.host.clone());
-            // A host that is creating an overlapping network must notice this one.
+            // Another host may be creating an overlapping network at the same time. Its transaction requires this key
+            // to be unchanged, so write it even if the client did not, to make that host check again.
             self.put(schema::ADDRESS_SPACE.into(), new.id.as_str().into());
             self.rewrite_leftovers(&new)?;
         }
@@ -39,8 +40,12 @@ impl Review<'_> {
     }
 
     /// Adds the client's records from an earlier network with the same ID to the transaction, for another review.
+    ///
+    /// A client can delete its network, leave its endpoints behind, and recreate it with another address space. Those
+    /// endpoints would then have addresses without the matching claims.
     fn rewrite_leftovers(&mut self, network: &Network) -> Result<(), Error> {
-        // The listing stays complete until a network is created, which rewrites this key.
+        // A listing cannot be a condition of the transaction. However, the client can add endpoints only after the
+        // network was created, and every creation rewrites this key. Reading it makes the commit fail in that case.
         self.before(schema::ADDRESS_SPACE)?;
         let endpoints = self.list(&format!("{}{}/", schema::ENDPOINTS, network.id))?;
         let mut records: Vec<String> = endpoints.into_iter().map(|entry| entry.key).collect();

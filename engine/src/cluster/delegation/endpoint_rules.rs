@@ -75,7 +75,8 @@ impl Review<'_> {
             }
         }
 
-        // On a LAN, the switch decides where a MAC address is.
+        // On an overlay, hosts forward by the MAC addresses in the records, so a client could divert traffic by
+        // recording another's. A LAN needs no such check, because its switch decides where a MAC address is.
         if let Some(mac) = mac
             && network.settings.driver.has_stored_peers()
         {
@@ -88,7 +89,10 @@ impl Review<'_> {
         Ok(())
     }
 
-    /// Returns whether no other host has reserved `mac`. A member may choose one that derives from a free address.
+    /// Returns whether no other host has reserved `mac`.
+    ///
+    /// This matters even if `mac` derives from the client's own IP address, because a member may have chosen it for a
+    /// container while that IP address was free.
     fn is_mac_free(&mut self, network: &Network, mac: Option<MacAddr>) -> Verdict {
         let Some(mac) = mac else { return Ok(true) };
         Ok(self.indexed(&ownership::mac_key(&network.id, mac))?.is_none_or(|holder| holder.is_on(self.host)))
@@ -102,7 +106,8 @@ impl Review<'_> {
         }
         let Some(old) = self.before(key)?.and_then(|old| endpoint_id(&old.value)) else { return Ok(true) };
 
-        // After an outage, a container's successor can be recorded before its own record is deleted.
+        // After an outage, a client can record a container's new endpoint before it deletes the old one. A name may
+        // therefore pass between two of its endpoints while both exist, although a MAC address may not.
         let kind = validity::kind(key);
         let is_inherited = kind != ownership::MACS && new.is_some() && old.is_on(self.host);
         if is_inherited || new.as_ref() == Some(&old) {
@@ -146,7 +151,9 @@ impl Review<'_> {
             return Ok(addresses.first().is_some_and(IpAddr::is_ipv4) && self.is_mac_free(network, mac)?);
         }
 
-        // IPv6 addresses with the same last four bytes imply the same one. Every allocation rewrites this key.
+        // Without IPv4, the MAC address derives from the last four bytes of the IPv6 address, so two hosts can collide
+        // despite different claims. The listing that checks this cannot be a condition of the transaction, so depend on
+        // `LAST_WRITE`, which every allocation rewrites.
         self.before(LAST_WRITE)?;
         let own = host_addresses::key(&network.id, self.host);
         for other in self.list(&host_addresses::prefix(&network.id))? {

@@ -33,7 +33,9 @@ impl Review<'_> {
             return Ok(true);
         }
 
-        // A detach replaces the hint for its address, and evicts the oldest ones of a network that has too many.
+        // A detach replaces the hint for its address, and evicts the oldest ones of a network that has too many. A
+        // client may therefore change another host's hint, but only in a detach, and only if no other host has claimed
+        // the hint's addresses.
         if let Some(old) = self.record_before::<PreviousAssignment>(key)?
             && old.holder.host.as_ref() != Some(self.host)
             && (!self.detaches(None) || self.is_claimed_elsewhere(&network, &old)?)

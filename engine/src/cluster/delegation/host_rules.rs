@@ -43,7 +43,8 @@ impl Review<'_> {
             return Ok(true);
         }
 
-        // The listing needs no condition, because a client cannot know a key that has yet to be published.
+        // Another host may publish a key between this listing and the commit. That needs no condition on the
+        // transaction, because the client cannot have copied a key that was not published yet.
         let published = self.list(schema::ENCRYPTION)?;
         if published.iter().any(|other| record::public_key(&other.value) == Some(new)) {
             return Err(cannot("publish the WireGuard key of another host", "run `trunkline cluster rotate-key`"));

@@ -50,7 +50,8 @@ pub fn commit_for(store: &dyn Store, host: &HostId, txn: &Txn, listing: &Mutex<(
         let denial = review.find_denial()?;
         drop(review.turn);
         if denial.is_some() {
-            // A host that acts on outdated records expects a conflict, so the conditions are evaluated first.
+            // The client may only have acted on outdated records, in which case it expects a conflict and not a denial.
+            // Commit the conditions without the changes, and report the denial only if they hold.
             review.txn.changes.clear();
         }
 
@@ -80,7 +81,8 @@ struct Review<'a> {
     host: &'a HostId,
     txn: Txn,
     read: BTreeMap<String, Option<Entry>>,
-    /// The records that are in `txn` only to be reviewed. Writing them would bypass the client's budget.
+    /// The stored records that were added to `txn` only to be reviewed, and are removed before the commit. The client's
+    /// write budget is charged only for its request, so a small one must not cause large records to be rewritten.
     unchanged: BTreeSet<String>,
     listing: &'a Mutex<()>,
     /// Holds `listing` from the first list until the verdict.
@@ -91,7 +93,8 @@ impl Review<'_> {
     fn find_denial(&mut self) -> Result<Option<Error>, Error> {
         for change in &self.txn.changes {
             let Change::Put { key, value, lease } = change else { continue };
-            // The expiry of a lease is a deletion without a review.
+            // The store deletes a key when its lease expires, and nothing reviews that deletion. A client may therefore
+            // attach a lease only to its own registration.
             let may_expire = *key == schema::host_key(self.host);
             if validity::validate_record(key, value).is_err() || (lease.is_some() && !may_expire) {
                 return Ok(Some(denial(key)));
@@ -170,7 +173,8 @@ impl Review<'_> {
         self.txn.changes.push(Change::Put { key, value, lease: None });
     }
 
-    /// Lists the records below `prefix`. A client can make them large, so its reviews take turns.
+    /// Lists the records below `prefix`. A client can make a listing large, so only one of its reviews at a time may
+    /// list records.
     fn list(&mut self, prefix: &str) -> Result<Vec<Entry>, Error> {
         if self.turn.is_none() {
             self.turn = Some(self.listing.lock());

@@ -28,7 +28,8 @@ impl Review<'_> {
         let Ok(old) = validate::network(key, &stored.value) else { return Ok(false) };
         let Some(new) = new else {
             if !old.in_delete {
-                // Without the mark, another host can attach during the review. Every attach rewrites this key.
+                // The network is not marked `in_delete`, so another host can attach after `may_remove` has listed the
+                // endpoints. Every attach rewrites this key, so reading it makes the commit fail in that case.
                 self.before(LAST_WRITE)?;
             }
             return self.may_remove(&old);
@@ -37,7 +38,8 @@ impl Review<'_> {
             return Ok(false);
         }
         if old.name != new.name || old.settings != new.settings || old.history != new.history {
-            // A listing cannot be a condition, but every attach rewrites this key.
+            // These changes require that no other host has endpoints, but the listing that shows this cannot be a
+            // condition of the transaction. Depend on this key instead, which every attach rewrites.
             self.before(LAST_WRITE)?;
         }
 
@@ -52,9 +54,11 @@ impl Review<'_> {
         if !has_same_claim_keys(&old, &rest) {
             return Ok(false);
         }
-        // Policies refer to networks by name, so a new one would take other hosts' containers out of them.
+        // Policies refer to networks by name, so a rename would take other hosts' containers out of their policies.
+        // Even the creator may therefore rename a network only while no other host relies on the name.
         if self.has_created(&old) && (old.name == new.name || self.may_rename(&old)?) {
-            // Docker's name becomes known after the network was created, and its creator may leave before the others.
+            // The creator may change the `docker.*` labels while others use the network. It learns Docker's name for
+            // the network only after creating it, and may remove its Docker network before the other hosts do.
             let labels = new.labels.iter().filter(|(key, _)| !runtime_networks::is_docker_label(key));
             let labels = labels.chain(old.labels.iter().filter(|(key, _)| runtime_networks::is_docker_label(key)));
             rest.labels = labels.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -124,7 +128,8 @@ impl Review<'_> {
         let pairs = added.iter().flat_map(|new| other.subnets.iter().map(move |old| (*new, old)));
         let mut overlapping = pairs.filter(|(a, b)| a.prefix.contains(&b.prefix) || b.prefix.contains(&a.prefix));
 
-        // A host that joins can bring an overlay together with a LAN that overlaps it in another address space.
+        // A client's overlay must not overlap another host's network, even in another address space. The client's own
+        // networks are exempt, because a host that joins can bring both an overlay and a LAN that overlaps it.
         let is_exclusive = is_overlay && !self.has_created(other);
         let has_overlay = is_overlay || other.settings.driver.is_overlay();
         other.id.short() == network.id.short()
@@ -133,7 +138,8 @@ impl Review<'_> {
 
     /// Returns whether the two versions differ only in learned subnets, of which `new` drops none that has a claim.
     fn changes_only_learned_subnets(&mut self, old: &Network, new: &Network) -> Verdict {
-        // These are the limits for a DHCP server. The last subnet is the original one.
+        // A client may record the subnets that it learns from a DHCP server, but only within the limits that apply to
+        // such a server. The last subnet is the network's original one, and must stay.
         let may_learn = old.subnets.iter().any(|subnet| subnet.learned) || old.subnets.iter().all(Subnet::is_ipv6);
         let shortest = if old.ipv4() { 16 } else { 8 };
         let mut added = new.subnets.iter().filter(|subnet| !old.subnets.contains(subnet));
@@ -156,7 +162,10 @@ impl Review<'_> {
             .any(|address| subnet.prefix.contains(&address)))
     }
 
-    /// Returns whether no other host relies on the network's name. Docker's stopped containers return by its ID.
+    /// Returns whether no other host relies on the network's name.
+    ///
+    /// Another host's hold normally counts, but not while the name is still the one generated from Docker's network ID.
+    /// Docker's stopped containers find the network by ID, so a rename does not affect them.
     fn may_rename(&mut self, network: &Network) -> Verdict {
         let docker_id = network.labels.get(&model::Runtime::Docker.network_label());
         let is_unnamed = docker_id.is_some_and(|id| runtimes::generated_name(id) == network.name.as_str());
@@ -165,7 +174,8 @@ impl Review<'_> {
 
     fn may_remove(&mut self, network: &Network) -> Verdict {
         let is_entitled = self.has_created(network) || network.labels.contains_key(AUTO_REMOVE_LABEL);
-        // A host that adds its hold to a marked network notices the mark and backs off.
+        // Holds count only until the network is marked `in_delete`. A host that adds its hold after that notices the
+        // mark and backs off.
         Ok(is_entitled
             && !self.has_other_endpoints(&network.id)?
             && (network.in_delete || !self.has_other_holds(&network.id)?))
@@ -198,7 +208,10 @@ fn has_same_claim_keys(old: &Network, new: &Network) -> bool {
     old.subnets.iter().map(|subnet| (subnet.prefix, &subnet.space)).eq(new)
 }
 
-/// Returns an unencrypted overlay's UDP port unless it is VXLAN's. Every host closes it to its users and containers.
+/// Returns an unencrypted overlay's UDP port unless it is VXLAN's standard one.
+///
+/// Hosts close an overlay's port to their users and containers. A client that could choose the port could therefore
+/// block any UDP service on other hosts.
 fn custom_port(network: &Network) -> Option<u16> {
     match network.settings.driver {
         Driver::Overlay { port, .. } if port != 4789 && !network.settings.encrypted => Some(port),
