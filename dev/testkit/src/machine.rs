@@ -106,7 +106,7 @@ read -r end || true
 kill -KILL "$starter" || true
 wait "$starter" || true
 # All processes die with PID 1, but the kernel needs a moment to remove them from their cgroups.
-until find "$groups/$name" -depth -type d -exec rmdir {} + 2>/dev/null; do sleep 0.01; done
+while [ -d "$groups/$name" ] && ! find "$groups/$name" -depth -type d -exec rmdir {} +; do sleep 0.01; done
 "#;
 
 /// A Debian system running systemd in a test host's network namespace. It stops on drop or when this process exits.
