@@ -210,7 +210,7 @@ impl<'a> Builder<'a> {
         let addresses = endpoint.addresses.iter().map(|address| Line::new(Tone::Plain, address.addr().to_string()));
         node.details.extend(addresses.map(|address| address.pad(address_width)));
         if endpoint.stopped {
-            node.detail(Tone::Dim, "stopped".to_owned());
+            node.detail(Tone::Dim, "stopped");
         }
         features::add_names(&mut node, endpoint);
         if let Some(runtime) = endpoint.runtime {
