@@ -117,11 +117,14 @@ fn create_network_selects_gateway() {
         (json!({}), "192.0.2.0/31", "192.0.2.0/31", &["192.0.2.0"]),
         (json!({}), "2001:db8::/127", "2001:db8::/127", &["2001:db8::"]),
         (json!({ "gateway": "fe80::1" }), "2001:db8::/64", "2001:db8::1/64", &["fe80::1"]),
-        (json!({ "gateway": "fe80::1" }), "192.0.2.0/24", "192.0.2.1/24", &["192.0.2.1", "fe80::1"]),
         (json!({ "gateway": "192.0.2.1" }), "192.0.2.64/26", "192.0.2.65/26", &["192.0.2.1"]),
     ] {
         assert_eq!(parse_network(request(options, pool, reserved)).unwrap().spec.gateways, expected, "{pool}");
     }
+
+    let mut dual_stack = request(json!({ "gateway": "fe80::1" }), "192.0.2.0/24", "192.0.2.1/24");
+    dual_stack["IPv6Data"] = json!([{ "Pool": "2001:db8::/64", "Gateway": "2001:db8::1/64" }]);
+    assert_eq!(parse_network(dual_stack).unwrap().spec.gateways, ["192.0.2.1", "fe80::1"]);
 }
 
 #[test]
