@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use model::{ExposedTarget, Lease};
 
-use crate::case::Case;
-use crate::inventory::{Side, Site};
+use crate::capture::{Interface, ProbeCapture};
+use crate::context::RequestContext;
+use crate::inventory::{PathEnd, Site};
 use crate::query::Outcome;
-use crate::round::{Interface, Round};
 use crate::trail::Handoff;
 use crate::{Cause, Family, Protocol, Status, Step, StepKind, containers};
 
@@ -18,85 +18,85 @@ const DHCP_WAIT_MS: u32 = 300;
 const RENEWAL_GRACE_MS: u64 = 10_000;
 
 /// Reports another device that answers for the address of a container on a LAN.
-pub(crate) fn duplicate(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Option<Step> {
-    let endpoint = side.endpoint()?;
-    let site = side.site.as_ref()?;
-    let family = Family::of(round.flow.destination.ip());
+pub(crate) fn duplicate(cx: &RequestContext<'_>, capture: &ProbeCapture, end: &PathEnd<'_>) -> Option<Step> {
+    let endpoint = end.endpoint()?;
+    let site = end.site.as_ref()?;
+    let family = Family::of(capture.flow.destination.ip());
     let own: Vec<IpAddr> = endpoint.ips().filter(|own| Family::of(*own) == family).collect();
 
-    let mut on_lan = round.interfaces_in(site).filter(|at| at.shares_parent() && !at.link.no_arp);
+    let mut on_lan = capture.interfaces_in(site).filter(|at| at.shares_parent() && !at.link.no_arp);
     let at = on_lan.find(|at| own.iter().any(|address| at.has(*address)))?;
-    let owners = case.solicit(at, &own)?;
+    let owners = cx.solicit(at, &own)?;
     let (address, other) = owners.into_iter().find(|(_, mac)| Some(*mac) != at.link.mac)?;
 
-    let remedy = match containers::details(case, side) {
+    let remedy = match containers::details(cx, end) {
         _ if endpoint.exposed.is_some() => {
             let command = ExposedTarget::reattach_command(&endpoint.network, &endpoint.name);
-            format!("let the service get another. {}", case.run_in(&Site::host(&endpoint.host), "", &command))
+            format!("let the service get another. {}", cx.run_in(&Site::host(&endpoint.host), "", &command))
         }
         Some(found) if endpoint.lease.is_some() => {
-            format!("let the container get another. {}", found.run(case, "restart"))
+            format!("let the container get another. {}", found.run(cx, "restart"))
         }
-        _ => format!("exclude it from the network's range and restart {}", side.name),
+        _ => format!("exclude it from the network's range and restart {}", end.name),
     };
     let fix = format!("Change the address of {other}, or {remedy}");
-    let summary = format!("Another device, {other}, also has the address {address} of {}", side.name);
+    let summary = format!("Another device, {other}, also has the address {address} of {}", end.name);
     Some(
-        Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, case.place_of(at), summary)
+        Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, cx.place_of(at), summary)
             .note("Neighbors send their packets to whichever of the two answered last")
             .with_fix(fix),
     )
 }
 
 /// Reports that several devices answer for a destination outside the cluster.
-pub(crate) fn contested(case: &Case<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    let owners = case.solicit(handoff.at, &[handoff.next_hop()])?;
+pub(crate) fn contested(cx: &RequestContext<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    let owners = cx.solicit(handoff.at, &[handoff.next_hop()])?;
     let [(address, a), (_, b), ..] = owners[..] else { return None };
 
     let summary = format!("Both {a} and {b} answer for {address}");
     // A machine with two interfaces on one LAN does this too, without harm.
-    let step = Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, case.place_of(handoff.at), summary);
+    let step = Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, cx.place_of(handoff.at), summary);
     Some(step.with_status(Status::Unknown).with_fix("Unless both belong to one machine, change the address of one"))
 }
 
 /// Reports a lease of the interface's container that has run out.
-pub(crate) fn expired_lease(case: &Case<'_>, at: Interface<'_>) -> Option<Step> {
+pub(crate) fn expired_lease(cx: &RequestContext<'_>, at: Interface<'_>) -> Option<Step> {
     let lease =
-        at.state.leases.iter().find(|lease| lease.expires_at().is_some_and(|end| end <= case.observer.now()))?;
-    let summary = format!("The DHCP lease of {} for {} has expired", case.name(at.site), lease.address.addr());
-    Some(Step::failed(StepKind::Address, Cause::DhcpFailed, case.place_of(at), summary).with_fix(dhcp_fix(lease)))
+        at.state.leases.iter().find(|lease| lease.expires_at().is_some_and(|expiry| expiry <= cx.observer.now()))?;
+    let summary = format!("The DHCP lease of {} for {} has expired", cx.name(at.site), lease.address.addr());
+    Some(Step::failed(StepKind::Address, Cause::DhcpFailed, cx.place_of(at), summary).with_fix(dhcp_fix(lease)))
 }
 
 /// Warns about a lease whose server is down, because the container will lose its address.
-pub(crate) fn lease_at_risk(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Option<Step> {
-    let site = side.site.as_ref()?;
-    let state = round.states.get(site)?;
-    state.leases.iter().find_map(|lease| check_lease(case, side, site, lease))
+pub(crate) fn lease_at_risk(cx: &RequestContext<'_>, capture: &ProbeCapture, end: &PathEnd<'_>) -> Option<Step> {
+    let site = end.site.as_ref()?;
+    let state = capture.states.get(site)?;
+    state.leases.iter().find_map(|lease| check_lease(cx, end, site, lease))
 }
 
-fn check_lease(case: &Case<'_>, side: &Side<'_>, site: &Site, lease: &Lease) -> Option<Step> {
+fn check_lease(cx: &RequestContext<'_>, end: &PathEnd<'_>, site: &Site, lease: &Lease) -> Option<Step> {
     let server = lease.server;
-    let now = case.observer.now();
-    let end = lease.expires_at()?;
+    let now = cx.observer.now();
+    let expiry = lease.expires_at()?;
 
     let is_overdue = lease.renew_at().is_some_and(|due| now.0 > due.0.saturating_add(RENEWAL_GRACE_MS));
-    let flow = case.flow(Protocol::Udp, None, (server, DHCP_SERVER_PORT).into());
+    let flow = cx.flow(Protocol::Udp, None, (server, DHCP_SERVER_PORT).into());
     let evidence = if is_overdue {
         "The renewal is overdue".to_owned()
     } else {
-        let outcome = case.probe(site, flow, DHCP_WAIT_MS)?;
+        let outcome = cx.probe(site, flow, DHCP_WAIT_MS)?;
         if outcome != Outcome::Refused {
             return None;
         }
         format!("Nothing listens on UDP port {DHCP_SERVER_PORT} of {server}")
     };
 
-    let remaining = match end.0.saturating_sub(now.0) / 1000 {
+    let remaining = match expiry.0.saturating_sub(now.0) / 1000 {
         0 => "has expired".to_owned(),
         seconds => format!("expires in {seconds} seconds"),
     };
-    let summary = format!("DHCP server {server} is not responding, and the lease of {} {remaining}", side.name);
-    let step = Step::failed(StepKind::Address, Cause::DhcpFailed, case.place(site), summary);
+    let summary = format!("DHCP server {server} is not responding, and the lease of {} {remaining}", end.name);
+    let step = Step::failed(StepKind::Address, Cause::DhcpFailed, cx.place(site), summary);
     Some(step.with_status(Status::Warning).note(evidence).with_fix(dhcp_fix(lease)))
 }
 

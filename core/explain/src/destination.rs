@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use model::Runtime;
 use model::view::EndpointView;
 
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::dns::{self, Resolution};
-use crate::inventory::{Side, Site};
+use crate::inventory::{PathEnd, Site};
 use crate::lan::names::{self, Announcement};
 use crate::observation::{Route, Space};
 use crate::path::Path;
@@ -15,7 +15,7 @@ use crate::{Cause, Error, Family, Protocol, Status, Step, StepKind, containers, 
 
 /// One address of the destination.
 pub(crate) struct Candidate<'a> {
-    pub(crate) side: Side<'a>,
+    pub(crate) end: PathEnd<'a>,
     pub(crate) address: IpAddr,
     /// How the address was found. If a step has failed, the address is not the intended one.
     pub(crate) steps: Vec<Step>,
@@ -32,8 +32,8 @@ pub(crate) enum Destination<'a> {
 
 /// The search for a destination's addresses.
 pub(crate) struct Search<'a, 'b> {
-    pub(crate) case: &'a Case<'a>,
-    pub(crate) source: &'b Side<'a>,
+    pub(crate) cx: &'a RequestContext<'a>,
+    pub(crate) source: &'b PathEnd<'a>,
     /// The name or address in the request.
     pub(crate) name: &'b str,
     /// The only family to use, if any.
@@ -44,37 +44,37 @@ pub(crate) struct Search<'a, 'b> {
 
 impl<'a> Search<'a, '_> {
     pub(crate) fn run(&self) -> Result<Destination<'a>, Error> {
-        let Self { case, source, name, .. } = *self;
-        let literal = if case.is_from_lan && name == "localhost" { "127.0.0.1" } else { name };
+        let Self { cx, source, name, .. } = *self;
+        let literal = if cx.is_from_lan && name == "localhost" { "127.0.0.1" } else { name };
         if let Ok(address) = literal.parse::<IpAddr>() {
             if self.only_dns {
                 return Err(Error::Invalid(format!("cannot resolve {address}: it is an address, not a name")));
             }
             let address = address.to_canonical();
             validate(address, self.family)?;
-            let side = find_owner(case, address, source);
-            return Ok(Destination::Addresses(vec![Candidate { side, address, steps: Vec::new(), unresolved: None }]));
+            let end = find_owner(cx, address, source);
+            return Ok(Destination::Addresses(vec![Candidate { end, address, steps: Vec::new(), unresolved: None }]));
         }
 
-        let is_network = case.inventory.networks.iter().any(|network| network.name == "local");
-        if let Some(label) = names::label(name).filter(|_| !is_network || case.url.is_some()) {
+        let is_network = cx.inventory.networks.iter().any(|network| network.name == "local");
+        if let Some(label) = names::label(name).filter(|_| !is_network || cx.url.is_some()) {
             return self.by_multicast(&label);
         }
         if self.is_browser() {
             return self.by_dns(&[]);
         }
 
-        let mut named = match case.inventory.all_named(name, source) {
+        let mut named = match cx.inventory.all_named(name, source) {
             // DNS decides what an ambiguous name means.
             Err(_) if self.only_dns => Vec::new(),
             named => named?,
         };
         if source.is_container() {
             // Exposing a container does not change how others find it.
-            named.retain(|side| side.endpoint().is_none_or(|endpoint| endpoint.exposed.is_none()));
+            named.retain(|end| end.endpoint().is_none_or(|endpoint| endpoint.exposed.is_none()));
         }
         // A URL opens only if its name resolves.
-        if !self.only_dns && case.url.is_none() && !named.is_empty() {
+        if !self.only_dns && cx.url.is_none() && !named.is_empty() {
             return self.by_records(&named);
         }
         self.by_dns(&named)
@@ -82,17 +82,17 @@ impl<'a> Search<'a, '_> {
 
     /// Resolves `LABEL.local`. A container asks its DNS server, which asks the LAN in turn.
     fn by_multicast(&self, label: &str) -> Result<Destination<'a>, Error> {
-        let Self { case, source, name, .. } = *self;
+        let Self { cx, source, name, .. } = *self;
         if source.is_container() {
             let own = self.by_dns(&[])?;
             let Destination::Missing(steps) = &own else { return Ok(own) };
-            return Ok(match names::resolve(case, label) {
+            return Ok(match names::resolve(cx, label) {
                 Announcement::Broken(step) => Destination::Missing(vec![step]),
                 Announcement::Unknown(step) if steps.iter().any(|it| it.cause == Some(Cause::DnsNameNotFound)) => {
                     Destination::Missing(vec![step])
                 }
                 Announcement::Found(addresses, step)
-                    if !lan::networks(case).any(|it| it.settings.mdns && source.is_on(&it.id)) =>
+                    if !lan::networks(cx).any(|it| it.settings.mdns && source.is_on(&it.id)) =>
                 {
                     Destination::Missing(vec![names::not_received(source, &addresses, step)])
                 }
@@ -100,21 +100,21 @@ impl<'a> Search<'a, '_> {
             });
         }
 
-        let (mut addresses, mut step) = match names::resolve(case, label) {
+        let (mut addresses, mut step) = match names::resolve(cx, label) {
             Announcement::Found(addresses, step) => (addresses, step),
             Announcement::Broken(step) => return Ok(Destination::Missing(vec![step])),
-            Announcement::Unknown(missing) => match dns::resolve(case, source, name, &self.families()) {
+            Announcement::Unknown(missing) => match dns::resolve(cx, source, name, &self.families()) {
                 Some(Resolution::Found(addresses, step)) => return self.resolved(&addresses, &step, &[]),
                 _ => return Ok(Destination::Missing(vec![missing])),
             },
         };
         if let Some(host) = &source.site {
-            step = names::on_host(case, host, name, &addresses, step);
+            step = names::on_host(cx, host, name, &addresses, step);
             if step.status == Status::Failed {
                 return Ok(Destination::Missing(vec![step]));
             }
         }
-        if source.name.parse().is_ok_and(|own| !lan::is_in_subnets(case, own)) {
+        if source.name.parse().is_ok_and(|own| !lan::is_in_subnets(cx, own)) {
             // The router may have a reflector.
             step = names::not_received(source, &addresses, step).with_status(Status::Warning);
         }
@@ -129,7 +129,7 @@ impl<'a> Search<'a, '_> {
 
     /// Returns whether only a lookup counts, because a browser knows nothing of the records.
     fn is_browser(&self) -> bool {
-        self.case.is_from_lan || (self.case.url.is_some() && !self.source.is_container())
+        self.cx.is_from_lan || (self.cx.url.is_some() && !self.source.is_container())
     }
 
     fn families(&self) -> Vec<Family> {
@@ -141,11 +141,11 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Finds the addresses of the `named` containers or host. The source's own resolver takes precedence.
-    fn by_records(&self, named: &[Side<'a>]) -> Result<Destination<'a>, Error> {
-        let Self { case, source, name, .. } = *self;
+    fn by_records(&self, named: &[PathEnd<'a>]) -> Result<Destination<'a>, Error> {
+        let Self { cx, source, name, .. } = *self;
         let mut resolution = None;
-        if named.iter().any(|side| is_in_dns(side, name)) {
-            resolution = dns::resolve_container(case, source, name, &self.families());
+        if named.iter().any(|end| is_in_dns(end, name)) {
+            resolution = dns::resolve_container(cx, source, name, &self.families());
         }
 
         let step = match resolution {
@@ -171,17 +171,17 @@ impl<'a> Search<'a, '_> {
         self.recorded(named, &[step])
     }
 
-    /// Returns an address of each of `sides` in each family. A host has no name in DNS, so one address is enough.
-    fn recorded(&self, sides: &[Side<'a>], steps: &[Step]) -> Result<Destination<'a>, Error> {
+    /// Returns an address of each of `ends` in each family. A host has no name in DNS, so one address is enough.
+    fn recorded(&self, ends: &[PathEnd<'a>], steps: &[Step]) -> Result<Destination<'a>, Error> {
         let families = self.families();
         let mut candidates = Vec::new();
         for &family in &families {
-            for side in sides {
-                let is_host = side.site.as_ref().is_some_and(|site| site.space == Space::Host);
+            for end in ends {
+                let is_host = end.site.as_ref().is_some_and(|site| site.space == Space::Host);
                 if (!is_host || candidates.is_empty())
-                    && let Some(address) = address_of(self.case, side, self.source, family)
+                    && let Some(address) = address_of(self.cx, end, self.source, family)
                 {
-                    candidates.push(Candidate { side: side.clone(), address, steps: steps.to_vec(), unresolved: None });
+                    candidates.push(Candidate { end: end.clone(), address, steps: steps.to_vec(), unresolved: None });
                 }
             }
         }
@@ -193,9 +193,9 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Resolves the name as the source would. `named` has the containers or the host with that name, if any.
-    fn by_dns(&self, named: &[Side<'a>]) -> Result<Destination<'a>, Error> {
-        let Self { case, source, name, .. } = *self;
-        let Some(resolution) = dns::resolve(case, source, name, &self.families()) else {
+    fn by_dns(&self, named: &[PathEnd<'a>]) -> Result<Destination<'a>, Error> {
+        let Self { cx, source, name, .. } = *self;
+        let Some(resolution) = dns::resolve(cx, source, name, &self.families()) else {
             return Ok(Destination::Missing(Vec::new()));
         };
         if !matches!(resolution, Resolution::Found(..))
@@ -208,30 +208,30 @@ impl<'a> Search<'a, '_> {
         Ok(Destination::Missing(match resolution {
             Resolution::Found(addresses, step) => return self.resolved(&addresses, &step, named),
             Resolution::Failed(step) => vec![step],
-            Resolution::Silent(server, step) if source.site.is_none() => match lan::former_owner(case, server) {
+            Resolution::Silent(server, step) if source.site.is_none() => match lan::former_owner(cx, server) {
                 Some(stopped) => vec![stopped.note(step.summary)],
                 None => vec![step],
             },
-            Resolution::Silent(server, step) => unreachable_server(case, source, server, step),
+            Resolution::Silent(server, step) => unreachable_server(cx, source, server, step),
             Resolution::SilentForHost(host, server, step) => {
-                unreachable_server(case, &case.inventory.host(&host), server, step)
+                unreachable_server(cx, &cx.inventory.host(&host), server, step)
             }
         }))
     }
 
     /// Finds the owners of the `addresses` that DNS has returned, which should be among the `named` containers.
-    fn resolved(&self, addresses: &[IpAddr], step: &Step, named: &[Side<'a>]) -> Result<Destination<'a>, Error> {
+    fn resolved(&self, addresses: &[IpAddr], step: &Step, named: &[PathEnd<'a>]) -> Result<Destination<'a>, Error> {
         let wrong = Step { status: Status::Failed, cause: Some(Cause::DnsWrongAddress), ..step.clone() };
         if addresses.first().is_some_and(IpAddr::is_unspecified) {
             let fix = "Allow the name in the DNS filter or hosts file that blocks it with this address";
             return Ok(Destination::Missing(vec![wrong.with_fix(fix)]));
         }
 
-        let expected = named.first().and_then(Side::endpoint);
+        let expected = named.first().and_then(PathEnd::endpoint);
         let mut candidates = Vec::new();
         for &address in addresses.iter().filter(|address| validate(**address, None).is_ok()) {
-            let owner = find_owner(self.case, address, self.source);
-            let is_intended = owner.has_name(self.name) || named.iter().any(|side| side.site == owner.site);
+            let owner = find_owner(self.cx, address, self.source);
+            let is_intended = owner.has_name(self.name) || named.iter().any(|end| end.site == owner.site);
             let step = match expected {
                 Some(endpoint) if !is_intended => {
                     let id = endpoint.id.short();
@@ -242,8 +242,8 @@ impl<'a> Search<'a, '_> {
                 }
                 _ => step.clone(),
             };
-            let side = if owner.site.is_some() { owner } else { Side::outside(self.name) };
-            candidates.push(Candidate { side, address, steps: vec![step], unresolved: None });
+            let end = if owner.site.is_some() { owner } else { PathEnd::outside(self.name) };
+            candidates.push(Candidate { end, address, steps: vec![step], unresolved: None });
         }
 
         if candidates.is_empty() {
@@ -254,11 +254,11 @@ impl<'a> Search<'a, '_> {
 
     /// Asks the runtimes about a name that does not resolve. Returns `None` if they cannot explain that.
     fn by_runtime(&self) -> Result<Option<Destination<'a>>, Error> {
-        let Self { case, source, name, .. } = *self;
-        let host = source.site.as_ref().map_or(&case.inventory.this, |site| &site.host);
-        let all = containers::search(case, host, name);
+        let Self { cx, source, name, .. } = *self;
+        let host = source.site.as_ref().map_or(&cx.inventory.this, |site| &site.host);
+        let all = containers::search(cx, host, name);
         let Some(first) = all.first() else { return Ok(None) };
-        if let Some(step) = first.obstacle(case) {
+        if let Some(step) = first.obstacle(cx) {
             return Ok(Some(Destination::Missing(vec![step])));
         }
 
@@ -267,12 +267,12 @@ impl<'a> Search<'a, '_> {
         }
 
         // An application in a container would use the name, but neither a host nor an ID involves DNS.
-        if self.only_dns || case.url.is_some() || (source.is_container() && first.container.has_name(name)) {
-            return Ok(first.out_of_reach(case, source, name).map(|step| Destination::Missing(vec![step])));
+        if self.only_dns || cx.url.is_some() || (source.is_container() && first.container.has_name(name)) {
+            return Ok(first.out_of_reach(cx, source, name).map(|step| Destination::Missing(vec![step])));
         }
         let running = all.iter().filter(|found| found.is_running());
-        let sides: Vec<Side<'a>> = running.map(|found| found.side(case)).collect();
-        self.recorded(&sides, &[]).map(Some)
+        let ends: Vec<PathEnd<'a>> = running.map(|found| found.end(cx)).collect();
+        self.recorded(&ends, &[]).map(Some)
     }
 }
 
@@ -288,14 +288,14 @@ impl Destination<'_> {
     }
 }
 
-/// Returns whether DNS should know `side` as `name`. A pod's name depends on the source's namespace.
-fn is_in_dns(side: &Side<'_>, name: &str) -> bool {
-    let Some(endpoint) = side.endpoint() else { return false };
+/// Returns whether DNS should know `end` as `name`. A pod's name depends on the source's namespace.
+fn is_in_dns(end: &PathEnd<'_>, name: &str) -> bool {
+    let Some(endpoint) = end.endpoint() else { return false };
     let container = &endpoint.container;
     let is_hostname = container.hostname.as_ref().is_some_and(|hostname| hostname.as_str() == name)
         || (endpoint.runtime() == Some(Runtime::Docker) && container.short_id() == Some(name));
     container.namespace.is_none()
-        && (is_hostname || endpoint.aliases.iter().chain([&side.name]).any(|known| name.starts_with(known)))
+        && (is_hostname || endpoint.aliases.iter().chain([&end.name]).any(|known| name.starts_with(known)))
 }
 
 pub(crate) fn validate(address: IpAddr, family: Option<Family>) -> Result<(), Error> {
@@ -314,8 +314,8 @@ pub(crate) fn validate(address: IpAddr, family: Option<Family>) -> Result<(), Er
 }
 
 /// Returns whatever has `address` from the point of view of `peer`.
-pub(crate) fn find_owner<'a>(case: &Case<'a>, address: IpAddr, peer: &Side<'a>) -> Side<'a> {
-    let inventory = case.inventory;
+pub(crate) fn find_owner<'a>(cx: &RequestContext<'a>, address: IpAddr, peer: &PathEnd<'a>) -> PathEnd<'a> {
+    let inventory = cx.inventory;
     if address.is_loopback() {
         return peer.clone();
     }
@@ -324,27 +324,27 @@ pub(crate) fn find_owner<'a>(case: &Case<'a>, address: IpAddr, peer: &Side<'a>) 
     }
 
     let host = peer.site.as_ref().map_or(&inventory.this, |site| &site.host);
-    let route = case.route_to(&Site::host(host), address);
+    let route = cx.route_to(&Site::host(host), address);
     if route == Some(Route::Local) {
         return inventory.host(host);
     }
 
     // Only a container's own host knows the addresses that Docker gave it.
     if matches!(route, Some(Route::Via { gateway: None, .. }))
-        && let Some(container) = containers::locate(case, host, address)
+        && let Some(container) = containers::locate(cx, host, address)
     {
         return container;
     }
-    Side::outside(address)
+    PathEnd::outside(address)
 }
 
 /// Looks for a fault on the path to a DNS server that does not respond.
-fn unreachable_server<'a>(case: &'a Case<'a>, source: &Side<'a>, server: IpAddr, step: Step) -> Vec<Step> {
-    let is_private_server = source.site.as_ref().is_none_or(|site| !dns::host_uses(case, &site.host, server));
-    let destination = Side { is_private_server, ..find_owner(case, server, source) };
+fn unreachable_server<'a>(cx: &'a RequestContext<'a>, source: &PathEnd<'a>, server: IpAddr, step: Step) -> Vec<Step> {
+    let is_private_server = source.site.as_ref().is_none_or(|site| !dns::host_uses(cx, &site.host, server));
+    let destination = PathEnd { is_private_server, ..find_owner(cx, server, source) };
     let to = SocketAddr::new(server, plan::dns::PORT);
     let mut steps = Path { source: source.clone(), destination, protocol: Protocol::Udp, from: None, to, entry: None }
-        .test(case)
+        .test(cx)
         .steps;
 
     let Some(last) = steps.last_mut().filter(|last| last.status != Status::Ok) else { return vec![step] };
@@ -361,33 +361,33 @@ fn unreachable_server<'a>(case: &'a Case<'a>, source: &Side<'a>, server: IpAddr,
 }
 
 /// Returns the address under which `peer` would contact a container or host.
-fn address_of(case: &Case<'_>, side: &Side<'_>, peer: &Side<'_>, family: Family) -> Option<IpAddr> {
+fn address_of(cx: &RequestContext<'_>, end: &PathEnd<'_>, peer: &PathEnd<'_>, family: Family) -> Option<IpAddr> {
     let address = |endpoint: &EndpointView| endpoint.ips().find(|own| Family::of(*own) == family);
-    if !side.endpoints.is_empty() {
-        let candidates = if side.pinned { &side.endpoints[..1] } else { &side.endpoints[..] };
+    if !end.endpoints.is_empty() {
+        let candidates = if end.pinned { &end.endpoints[..1] } else { &end.endpoints[..] };
         let best = candidates.iter().filter(|endpoint| address(endpoint).is_some()).min_by_key(|endpoint| {
             let network = &endpoint.network_id;
             let is_selected = peer.pinned && peer.endpoint().is_some_and(|own| own.network_id == *network);
-            (!is_selected, !peer.is_on(network), case.inventory.is_overlay(network))
+            (!is_selected, !peer.is_on(network), cx.inventory.is_overlay(network))
         })?;
         return address(best);
     }
 
-    let site = side.site.as_ref()?;
+    let site = end.site.as_ref()?;
     if site.space != Space::Host {
-        return side.runtime.as_ref()?.container.addresses.iter().copied().find(|own| Family::of(*own) == family);
+        return end.runtime.as_ref()?.container.addresses.iter().copied().find(|own| Family::of(*own) == family);
     }
 
-    let networks = peer.endpoints.iter().filter_map(|endpoint| case.inventory.network(&endpoint.network_id));
-    let host_access = networks.flat_map(|network| case.inventory.host_addresses(&site.host, network).iter().copied());
-    let mut known = host_access.chain(case.inventory.vtep(&site.host));
+    let networks = peer.endpoints.iter().filter_map(|endpoint| cx.inventory.network(&endpoint.network_id));
+    let host_access = networks.flat_map(|network| cx.inventory.host_addresses(&site.host, network).iter().copied());
+    let mut known = host_access.chain(cx.inventory.vtep(&site.host));
     if let Some(address) = known.find(|own| Family::of(*own) == family) {
         return Some(address);
     }
-    if let Some(Route::Via { source: Some(primary), .. }) = case.default_route(site, family == Family::Ipv6) {
+    if let Some(Route::Via { source: Some(primary), .. }) = cx.default_route(site, family == Family::Ipv6) {
         return Some(primary);
     }
 
     let loopback: IpAddr = if family == Family::Ipv4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-    (peer.site == side.site).then_some(loopback)
+    (peer.site == end.site).then_some(loopback)
 }

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use model::HostId;
 use model::view::{EndpointView, NetworkView};
 
-use crate::case::Case;
-use crate::inventory::Side;
+use crate::context::RequestContext;
+use crate::inventory::PathEnd;
 use crate::observation::Space;
 use crate::query::{Answer, Query};
 use crate::{Cause, Place, Status, Step, StepKind};
@@ -24,8 +24,8 @@ pub(crate) struct Floating<'a> {
 
 impl<'a> Floating<'a> {
     /// Returns `None` unless `address` is a floating IP. If networks overlap, those of `peer` take precedence.
-    pub(crate) fn find(case: &Case<'a>, address: IpAddr, peer: &Side<'_>) -> Option<Self> {
-        let candidates = case.inventory.networks.iter().filter(|network| covers(network, address));
+    pub(crate) fn find(cx: &RequestContext<'a>, address: IpAddr, peer: &PathEnd<'_>) -> Option<Self> {
+        let candidates = cx.inventory.networks.iter().filter(|network| covers(network, address));
         let network = candidates.max_by_key(|network| (peer.is_on(&network.id), declares(network, address)))?;
         if !declares(network, address) {
             return None;
@@ -34,31 +34,30 @@ impl<'a> Floating<'a> {
         let hosts: BTreeSet<&HostId> = network.endpoints.iter().map(|endpoint| &endpoint.host).collect();
         let mut holders = Vec::new();
         for host in &hosts {
-            if let Some(holder) = holder_on(case, host, network, address) {
+            if let Some(holder) = holder_on(cx, host, network, address) {
                 holders.push(holder);
             }
         }
 
         // Machines outside the cluster can hold the address on a LAN, and on an overlay with static peers.
-        let is_complete =
-            network.settings.driver.has_stored_peers() && hosts.iter().all(|host| case.is_inspected(host));
+        let is_complete = network.settings.driver.has_stored_peers() && hosts.iter().all(|host| cx.is_inspected(host));
         Some(Self { address, network, holders, is_complete })
     }
 
     /// Returns the holder, if there is exactly one.
-    pub(crate) fn holder(&self, case: &Case<'a>) -> Option<Side<'a>> {
+    pub(crate) fn holder(&self, cx: &RequestContext<'a>) -> Option<PathEnd<'a>> {
         let [endpoint] = self.holders[..] else { return None };
-        Some(case.inventory.pinned_container(endpoint))
+        Some(cx.inventory.pinned_container(endpoint))
     }
 
     /// Describes who holds the address.
-    pub(crate) fn step(&self, case: &Case<'a>) -> Step {
+    pub(crate) fn step(&self, cx: &RequestContext<'a>) -> Step {
         let address = self.address;
         let network = self.network;
         let names = self
             .holders
             .iter()
-            .map(|holder| format!("{} on {}", holder.name, case.inventory.host_name(&holder.host)))
+            .map(|holder| format!("{} on {}", holder.name, cx.inventory.host_name(&holder.host)))
             .collect::<Vec<_>>()
             .join(" and ");
         let place =
@@ -93,12 +92,17 @@ fn declares(network: &NetworkView, address: IpAddr) -> bool {
 }
 
 /// Asks `host` which of its endpoints on `network` has `address`.
-fn holder_on<'a>(case: &Case<'a>, host: &HostId, network: &NetworkView, address: IpAddr) -> Option<&'a EndpointView> {
-    let Answer::Owner(Some(Space::Container(id))) = case.ask(host, &Query::Locate(address))? else {
+fn holder_on<'a>(
+    cx: &RequestContext<'a>,
+    host: &HostId,
+    network: &NetworkView,
+    address: IpAddr,
+) -> Option<&'a EndpointView> {
+    let Answer::Owner(Some(Space::Container(id))) = cx.ask(host, &Query::Locate(address))? else {
         return None;
     };
 
-    let located = case.inventory.endpoints().find(|endpoint| endpoint.id == id)?;
-    let container = case.inventory.unpinned_container(located);
+    let located = cx.inventory.endpoints().find(|endpoint| endpoint.id == id)?;
+    let container = cx.inventory.unpinned_container(located);
     container.endpoints.into_iter().find(|endpoint| endpoint.network_id == network.id)
 }

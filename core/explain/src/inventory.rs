@@ -43,7 +43,7 @@ impl Site {
 
 /// One end of a path: a container, a host, or something outside the cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Side<'a> {
+pub(crate) struct PathEnd<'a> {
     pub(crate) name: String,
     /// `None` outside the cluster.
     pub(crate) site: Option<Site>,
@@ -57,7 +57,7 @@ pub(crate) struct Side<'a> {
     pub(crate) is_private_server: bool,
 }
 
-impl<'a> Side<'a> {
+impl<'a> PathEnd<'a> {
     pub(crate) fn outside(name: impl ToString) -> Self {
         Self { name: name.to_string(), ..Self::default() }
     }
@@ -101,9 +101,9 @@ fn forwarded_to(endpoint: &EndpointView, protocol: PortProtocol, at: SocketAddr)
 }
 
 impl Inventory {
-    /// Returns the socket that a request for `at` reaches in `side`, which may publish ports on its own addresses.
-    pub(crate) fn socket_behind(&self, side: &Side<'_>, protocol: Protocol, at: SocketAddr) -> SocketAddr {
-        let owner = side.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == at.ip()));
+    /// Returns the socket that a request for `at` reaches in `end`, which may publish ports on its own addresses.
+    pub(crate) fn socket_behind(&self, end: &PathEnd<'_>, protocol: Protocol, at: SocketAddr) -> SocketAddr {
+        let owner = end.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == at.ip()));
         match (owner, protocol.with_ports()) {
             (Some(endpoint), Some(protocol)) if !self.is_overlay(&endpoint.network_id) => {
                 SocketAddr::new(at.ip(), PortMap::new(&endpoint.published).target(protocol, at.port()))
@@ -168,38 +168,38 @@ impl Inventory {
         }
     }
 
-    /// Returns whether `side` is a host that has access to `network`.
-    pub(crate) fn has_host_access(&self, side: &Side<'_>, network: &NetworkId) -> bool {
-        let Some(site) = &side.site else { return false };
+    /// Returns whether `end` is a host that has access to `network`.
+    pub(crate) fn has_host_access(&self, end: &PathEnd<'_>, network: &NetworkId) -> bool {
+        let Some(site) = &end.site else { return false };
         site.space == Space::Host
             && self.network(network).is_some_and(|view| !self.host_addresses(&site.host, view).is_empty())
     }
 
-    pub(crate) fn host(&self, id: &HostId) -> Side<'_> {
-        Side { name: self.host_name(id), site: Some(Site::host(id)), ..Side::default() }
+    pub(crate) fn host(&self, id: &HostId) -> PathEnd<'_> {
+        PathEnd { name: self.host_name(id), site: Some(Site::host(id)), ..PathEnd::default() }
     }
 
     /// Returns the container of `endpoint`. All of a container's endpoints give the same site.
-    pub(crate) fn container<'a>(&'a self, endpoint: &'a EndpointView, pinned: bool) -> Side<'a> {
+    pub(crate) fn container<'a>(&'a self, endpoint: &'a EndpointView, pinned: bool) -> PathEnd<'a> {
         let others = self.endpoints().filter(|other| other.id != endpoint.id && endpoint.is_same_container(other));
         let endpoints: Vec<_> = [endpoint].into_iter().chain(others).collect();
         let id = endpoints.iter().map(|endpoint| &endpoint.id).min().unwrap_or(&endpoint.id);
         let site = Site { host: endpoint.host.clone(), space: Space::Container(id.clone()) };
-        Side { name: endpoint.name.clone(), site: Some(site), endpoints, pinned, ..Side::default() }
+        PathEnd { name: endpoint.name.clone(), site: Some(site), endpoints, pinned, ..PathEnd::default() }
     }
 
     /// Returns the container of `endpoint`, for a path that must use that endpoint.
-    pub(crate) fn pinned_container<'a>(&'a self, endpoint: &'a EndpointView) -> Side<'a> {
-        Side { pinned: true, ..self.unpinned_container(endpoint) }
+    pub(crate) fn pinned_container<'a>(&'a self, endpoint: &'a EndpointView) -> PathEnd<'a> {
+        PathEnd { pinned: true, ..self.unpinned_container(endpoint) }
     }
 
     /// Returns the container of `endpoint`, for a path that may use any of its endpoints.
-    pub(crate) fn unpinned_container<'a>(&'a self, endpoint: &'a EndpointView) -> Side<'a> {
+    pub(crate) fn unpinned_container<'a>(&'a self, endpoint: &'a EndpointView) -> PathEnd<'a> {
         let pinned = false;
         self.container(endpoint, pinned)
     }
 
-    fn host_named(&self, name: &str) -> Result<Option<Side<'_>>, Error> {
+    fn host_named(&self, name: &str) -> Result<Option<PathEnd<'_>>, Error> {
         let host = match self.hosts.iter().find(|(_, host_name, _)| host_name == name) {
             Some((id, ..)) => id,
             None if name == "host" => &self.this,
@@ -213,7 +213,7 @@ impl Inventory {
     }
 
     /// Finds a host by name, or else a single container.
-    pub(crate) fn named(&self, name: &str) -> Result<Option<Side<'_>>, Error> {
+    pub(crate) fn named(&self, name: &str) -> Result<Option<PathEnd<'_>>, Error> {
         if let Some(host) = self.host_named(name)? {
             return Ok(Some(host));
         }
@@ -225,7 +225,7 @@ impl Inventory {
 
     /// Finds a host by name, or else every container with that name. Those on the networks of `peer` take precedence,
     /// and count on all hosts, as in DNS.
-    pub(crate) fn all_named(&self, name: &str, peer: &Side<'_>) -> Result<Vec<Side<'_>>, Error> {
+    pub(crate) fn all_named(&self, name: &str, peer: &PathEnd<'_>) -> Result<Vec<PathEnd<'_>>, Error> {
         if let Some(host) = self.host_named(name)? {
             return Ok(vec![host]);
         }
@@ -236,19 +236,19 @@ impl Inventory {
             matches = Lookup::new(name, Some(&self.this)).all(self.endpoints());
         }
 
-        let mut sides: Vec<Side<'_>> = Vec::new();
+        let mut ends: Vec<PathEnd<'_>> = Vec::new();
         for endpoint in matches {
             let Ok(Some(found)) = lookup.one([endpoint]) else { continue };
-            let side = self.container(endpoint, found.selects_network);
-            if sides.iter().all(|known| known.site != side.site) {
-                sides.push(side);
+            let end = self.container(endpoint, found.selects_network);
+            if ends.iter().all(|known| known.site != end.site) {
+                ends.push(end);
             }
         }
-        Ok(sides)
+        Ok(ends)
     }
 
     /// Finds the container or host that has `address`. If networks overlap, those of `peer` take precedence.
-    pub(crate) fn owner(&self, address: IpAddr, peer: &Side<'_>) -> Option<Side<'_>> {
+    pub(crate) fn owner(&self, address: IpAddr, peer: &PathEnd<'_>) -> Option<PathEnd<'_>> {
         let owners = self.endpoints().filter(|endpoint| endpoint.ips().any(|own| own == address));
         if let Some(endpoint) = owners.max_by_key(|endpoint| peer.is_on(&endpoint.network_id)) {
             return Some(self.pinned_container(endpoint));
@@ -266,7 +266,7 @@ impl Inventory {
     }
 
     /// Finds the host that has `address` as its VTEP or through host access.
-    pub(crate) fn host_with(&self, address: IpAddr) -> Option<Side<'_>> {
+    pub(crate) fn host_with(&self, address: IpAddr) -> Option<PathEnd<'_>> {
         for (id, _, vtep) in &self.hosts {
             let is_host_access =
                 self.networks.iter().any(|network| self.host_addresses(id, network).contains(&address));
@@ -299,16 +299,16 @@ impl Inventory {
         None
     }
 
-    /// Returns the namespaces on its own host that the traffic between `side` and `peer` can pass.
-    pub(crate) fn sites(&self, side: &Side<'_>, peer: &Side<'_>) -> Vec<Site> {
-        let Some(site) = &side.site else { return Vec::new() };
+    /// Returns the namespaces on its own host that the traffic between `end` and `peer` can pass.
+    pub(crate) fn sites(&self, end: &PathEnd<'_>, peer: &PathEnd<'_>) -> Vec<Site> {
+        let Some(site) = &end.site else { return Vec::new() };
         let mut spaces = vec![Space::Host, site.space.clone()];
 
         let accessed = self.networks.iter().filter(|network| {
-            self.has_host_access(side, &network.id)
+            self.has_host_access(end, &network.id)
                 && (peer.is_on(&network.id) || self.has_host_access(peer, &network.id))
         });
-        let attached = side.endpoints.iter().filter_map(|endpoint| self.network(&endpoint.network_id));
+        let attached = end.endpoints.iter().filter_map(|endpoint| self.network(&endpoint.network_id));
         for network in attached.chain(accessed) {
             if network.driver == DriverKind::Overlay {
                 spaces.push(Space::Overlay(network.id.clone()));
@@ -318,7 +318,7 @@ impl Inventory {
             }
         }
 
-        for endpoint in &side.endpoints {
+        for endpoint in &end.endpoints {
             if self.network(&endpoint.network_id).is_some_and(|network| endpoint.is_guarded(network)) {
                 spaces.push(Space::Guard(endpoint.id.clone()));
             }

@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::case::Case;
 use crate::containers::unknown::UnknownRuntime;
 use crate::containers::{self, Found, ports};
+use crate::context::RequestContext;
 use crate::destination::{Candidate, Destination, Search, find_owner, validate};
 use crate::floating::Floating;
-use crate::inventory::{Inventory, Side};
+use crate::inventory::{Inventory, PathEnd};
 use crate::lan::exposed::Exposed;
 use crate::observation::Space;
 use crate::path::{Path, Tested};
@@ -25,22 +25,22 @@ use crate::{
 /// Fails if the request is malformed or ambiguous, or if its source does not exist. A host that does not answer is not
 /// an error: the report is then marked as partial.
 pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer) -> Result<Report, Error> {
-    let mut case = Case::new(inventory, observer);
-    case.url = request.url()?;
-    case.is_from_lan = request.source.is_empty();
-    let mut first = investigate(&case, request)?;
+    let mut cx = RequestContext::new(inventory, observer);
+    cx.url = request.url()?;
+    cx.is_from_lan = request.source.is_empty();
+    let mut first = investigate(&cx, request)?;
     if first.verdict != Verdict::Reachable {
         return Ok(first);
     }
-    if let Some(caveat) = multicast_caveat(&case, &first) {
+    if let Some(caveat) = multicast_caveat(&cx, &first) {
         first.summary = format!("{}. {caveat}", first.summary);
     }
 
-    let Some((next, step)) = case.redirect.take() else { return Ok(first) };
-    case.url = Some(next);
-    let mut second = investigate(&case, request)?;
+    let Some((next, step)) = cx.redirect.take() else { return Ok(first) };
+    cx.url = Some(next);
+    let mut second = investigate(&cx, request)?;
     if second.verdict == Verdict::Reachable {
-        let Some((_, further)) = case.redirect.take() else { return Ok(first) };
+        let Some((_, further)) = cx.redirect.take() else { return Ok(first) };
         second.verdict = Verdict::Inconclusive;
         second.cause = Some(Cause::HttpRedirect);
         second.summary = further.summary;
@@ -58,45 +58,51 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
 }
 
 /// Says how to test the one step of a `.local` URL that no probe on this host can: the way of a device's query.
-fn multicast_caveat(case: &Case<'_>, report: &Report) -> Option<String> {
-    let url = case.url.as_ref().filter(|url| case.is_from_lan && lan::names::label(&url.host).is_some())?;
+fn multicast_caveat(cx: &RequestContext<'_>, report: &Report) -> Option<String> {
+    let url = cx.url.as_ref().filter(|url| cx.is_from_lan && lan::names::label(&url.host).is_some())?;
     let by_address = Url { host: report.destination.address?.to_string(), ..url.clone() };
     Some(format!("If a device opens only {by_address}, its VPN, access point or switch may block multicast DNS"))
 }
 
-fn investigate<'a>(case: &'a Case<'a>, request: &Request) -> Result<Report, Error> {
-    let target = match &case.url {
+fn investigate<'a>(cx: &'a RequestContext<'a>, request: &Request) -> Result<Report, Error> {
+    let target = match &cx.url {
         Some(url) => url.target(),
         None => Target::parse(&request.destination)?,
     };
     let name = target.name.as_str();
-    let (source, from) = find_source(case, &request.source)?;
-    let source = without_exposed(case, source, from)?;
+    let (source, from) = find_source(cx, &request.source)?;
+    let source = without_exposed(cx, source, from)?;
     let unresolved = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), target.port);
-    let path =
-        Path { source, destination: Side::outside(name), protocol: target.protocol, from, to: unresolved, entry: None };
-    let stop = |steps| Ok(verdict::report(case, &path, name, Tested { steps, verified: false }));
+    let path = Path {
+        source,
+        destination: PathEnd::outside(name),
+        protocol: target.protocol,
+        from,
+        to: unresolved,
+        entry: None,
+    };
+    let stop = |steps| Ok(verdict::report(cx, &path, name, Tested { steps, verified: false }));
 
-    if let Some(step) = source_obstacle(case, &path.source, name) {
+    if let Some(step) = source_obstacle(cx, &path.source, name) {
         return stop(vec![step]);
     }
 
     let family = request.family.or(from.map(Family::of));
-    let search = Search { case, source: &path.source, name, family, only_dns: request.dns };
+    let search = Search { cx, source: &path.source, name, family, only_dns: request.dns };
     let candidates = match search.run()? {
         Destination::Addresses(candidates) => candidates,
         Destination::Missing(steps) => return stop(steps),
     };
 
-    let has_replicas = candidates.windows(2).any(|pair| pair[0].side.name != pair[1].side.name);
-    several::test(case, &path, candidates, |Candidate { side, address, steps, unresolved }| {
-        let mut path = Path { destination: side, to: SocketAddr::new(address, target.port), ..path.clone() };
-        let mut tested = follow(case, request, name, &mut path, steps)?;
+    let has_replicas = candidates.windows(2).any(|pair| pair[0].end.name != pair[1].end.name);
+    several::test(cx, &path, candidates, |Candidate { end, address, steps, unresolved }| {
+        let mut path = Path { destination: end, to: SocketAddr::new(address, target.port), ..path.clone() };
+        let mut tested = follow(cx, request, name, &mut path, steps)?;
         if let Some(lookup) = unresolved {
             add_failed_lookup(&path, name, lookup, &mut tested);
         }
         let shown = if has_replicas { name } else { &path.destination.name };
-        Ok(verdict::report(case, &path, shown, tested))
+        Ok(verdict::report(cx, &path, shown, tested))
     })
 }
 
@@ -123,7 +129,7 @@ fn add_failed_lookup(path: &Path<'_>, name: &str, lookup: Step, tested: &mut Tes
 
 /// Tests the path to one address of the destination `name`. `steps` say how that address was found.
 fn follow<'a>(
-    case: &'a Case<'a>,
+    cx: &'a RequestContext<'a>,
     request: &Request,
     name: &str,
     path: &mut Path<'a>,
@@ -135,95 +141,95 @@ fn follow<'a>(
         return Ok(Tested { steps, verified: false });
     }
     if multicast::is_group(address, &path.source) {
-        steps.extend(multicast::inspect(case, request, path)?);
+        steps.extend(multicast::inspect(cx, request, path)?);
         return Ok(Tested { steps, verified: false });
     }
 
-    if let Some(floating) = Floating::find(case, address, &path.source) {
-        steps.push(floating.step(case));
+    if let Some(floating) = Floating::find(cx, address, &path.source) {
+        steps.push(floating.step(cx));
         if has_failed(&steps) {
             return Ok(Tested { steps, verified: false });
         }
-        if let Some(holder) = floating.holder(case) {
+        if let Some(holder) = floating.holder(cx) {
             path.destination = holder;
         }
     }
 
     let addressed_host = path.destination.site.clone().filter(|site| site.space == Space::Host);
-    select_endpoints(case, path);
+    select_endpoints(cx, path);
     if let Some(exposed) = Exposed::find(path) {
-        let result = exposed.test(case, path, |path| test(case, path))?;
+        let result = exposed.test(cx, path, |path| test(cx, path))?;
         steps.extend(result.steps);
         return Ok(Tested { steps, verified: result.verified });
     }
-    let result = test(case, path)?;
+    let result = test(cx, path)?;
 
     if let Some(symptom) = result.steps.iter().find(|step| step.status == Status::Failed)
-        && let Some(step) = containers::gone(case, &path.destination, symptom)
+        && let Some(step) = containers::gone(cx, &path.destination, symptom)
     {
         steps.push(step);
         return Ok(Tested { steps, verified: false });
     }
 
-    steps.extend(processes::warnings(case, path, name));
+    steps.extend(processes::warnings(cx, path, name));
     if result.verified
         && let Some(site) = addressed_host
         && let Some(protocol) = path.protocol.with_ports()
     {
-        steps.extend(ports::displaced(case, &site.host, protocol, path.to.port()));
+        steps.extend(ports::displaced(cx, &site.host, protocol, path.to.port()));
     }
     steps.extend(result.steps);
-    if let Some(url) = &case.url
+    if let Some(url) = &cx.url
         && !has_failed(&steps)
     {
-        steps.push(web::test(case, path, url));
+        steps.push(web::test(cx, path, url));
     }
     Ok(Tested { steps, verified: result.verified })
 }
 
 /// Tests a path in the way that its source allows.
-fn test<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Result<Tested, Error> {
+fn test<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Result<Tested, Error> {
     match path.source.site {
-        Some(_) => Ok(path.test(case)),
-        None if case.is_from_lan => Ok(lan::test(case, path)),
-        None => from_outside(case, path),
+        Some(_) => Ok(path.test(cx)),
+        None if cx.is_from_lan => Ok(lan::test(cx, path)),
+        None => from_outside(cx, path),
     }
 }
 
-fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAddr>), Error> {
-    if case.is_from_lan {
-        return Ok((Side::outside(lan::DEVICE), None));
+fn find_source<'a>(cx: &RequestContext<'a>, name: &str) -> Result<(PathEnd<'a>, Option<IpAddr>), Error> {
+    if cx.is_from_lan {
+        return Ok((PathEnd::outside(lan::DEVICE), None));
     }
 
-    let this = &case.inventory.this;
+    let this = &cx.inventory.this;
     if let Ok(address) = name.parse::<IpAddr>() {
         let address = address.to_canonical();
         validate(address, None)?;
-        let this = case.inventory.host(this);
+        let this = cx.inventory.host(this);
         if multicast::is_group(address, &this) {
             return Err(Error::Invalid(format!("cannot send from {address}: it is not a unicast address")));
         }
-        let holder = Floating::find(case, address, &this).and_then(|floating| floating.holder(case));
-        return Ok((holder.unwrap_or_else(|| find_owner(case, address, &this)), Some(address)));
+        let holder = Floating::find(cx, address, &this).and_then(|floating| floating.holder(cx));
+        return Ok((holder.unwrap_or_else(|| find_owner(cx, address, &this)), Some(address)));
     }
 
-    let side = match case.inventory.named(name)? {
+    let end = match cx.inventory.named(name)? {
         // A container that runs here takes precedence, whatever its network.
-        Some(side) if side.endpoint().is_some_and(|endpoint| endpoint.host != *this) => {
-            let mut local = containers::on_host(case, this, Selector::Name(name.to_owned()));
+        Some(end) if end.endpoint().is_some_and(|endpoint| endpoint.host != *this) => {
+            let mut local = containers::on_host(cx, this, Selector::Name(name.to_owned()));
             local.retain(Found::is_running);
-            choose_source(case, name, &local)?.or(Some(side))
+            choose_source(cx, name, &local)?.or(Some(end))
         }
-        Some(side) => Some(side),
-        None => choose_source(case, name, &containers::search(case, this, name))?,
+        Some(end) => Some(end),
+        None => choose_source(cx, name, &containers::search(cx, this, name))?,
     };
 
-    Ok((side.ok_or_else(|| missing_source(case, name))?, None))
+    Ok((end.ok_or_else(|| missing_source(cx, name))?, None))
 }
 
-fn missing_source(case: &Case<'_>, name: &str) -> Error {
+fn missing_source(cx: &RequestContext<'_>, name: &str) -> Error {
     let hint = "use the name of a container or a host, `host` or an IP address";
-    match case.unknown_runtime() {
+    match cx.unknown_runtime() {
         Some(runtime) if runtime.is_slow() => runtime.error(name),
         Some(UnknownRuntime { silence, host }) => Error::NotFound(format!(
             "source {name:?} not found, but on {host}, {}; hint: if it is one of them, {}; otherwise, {hint}",
@@ -235,7 +241,11 @@ fn missing_source(case: &Case<'_>, name: &str) -> Error {
 }
 
 /// Replaces an exposed address, which only replies, with its container or its host.
-fn without_exposed<'a>(case: &Case<'a>, source: Side<'a>, from: Option<IpAddr>) -> Result<Side<'a>, Error> {
+fn without_exposed<'a>(
+    cx: &RequestContext<'a>,
+    source: PathEnd<'a>,
+    from: Option<IpAddr>,
+) -> Result<PathEnd<'a>, Error> {
     let Some(exposed) = source.endpoints.iter().find(|endpoint| endpoint.exposed.is_some()) else { return Ok(source) };
     if let Some(address) = exposed.ips().find(|own| Some(*own) == from) {
         let hint = format!("use the name {}", source.name);
@@ -244,10 +254,10 @@ fn without_exposed<'a>(case: &Case<'a>, source: Side<'a>, from: Option<IpAddr>) 
         )));
     }
 
-    match containers::details(case, &source) {
-        Some(found) => Ok(found.side(case)),
-        None if exposed.runtime().is_none() => Ok(case.inventory.host(&exposed.host)),
-        None => Err(match case.unknown_runtime() {
+    match containers::details(cx, &source) {
+        Some(found) => Ok(found.end(cx)),
+        None if exposed.runtime().is_none() => Ok(cx.inventory.host(&exposed.host)),
+        None => Err(match cx.unknown_runtime() {
             Some(runtime) => runtime.error(&source.name),
             None => Error::NotFound(format!("container {} not found; hint: check that it is running", source.name)),
         }),
@@ -255,7 +265,7 @@ fn without_exposed<'a>(case: &Case<'a>, source: Side<'a>, from: Option<IpAddr>) 
 }
 
 /// Returns the only running container among those that match `name`, or else a stopped one.
-fn choose_source<'a>(case: &Case<'a>, name: &str, matches: &[Found]) -> Result<Option<Side<'a>>, Error> {
+fn choose_source<'a>(cx: &RequestContext<'a>, name: &str, matches: &[Found]) -> Result<Option<PathEnd<'a>>, Error> {
     let running: Vec<&Found> = matches.iter().filter(|found| found.is_running()).collect();
     if running.len() > 1 {
         let names = step::list(running.iter().map(|found| &found.container.name));
@@ -263,31 +273,31 @@ fn choose_source<'a>(case: &Case<'a>, name: &str, matches: &[Found]) -> Result<O
             "{name} matches several containers: {names}; hint: use one of these names"
         )));
     }
-    Ok(matches.first().map(|found| found.side(case)))
+    Ok(matches.first().map(|found| found.end(cx)))
 }
 
 /// Reports a source that cannot send to `destination` at all. It needs no network to reach itself.
-fn source_obstacle(case: &Case<'_>, source: &Side<'_>, destination: &str) -> Option<Step> {
+fn source_obstacle(cx: &RequestContext<'_>, source: &PathEnd<'_>, destination: &str) -> Option<Step> {
     let found = source.runtime.as_ref()?;
     let is_itself = destination == "localhost" || destination.parse().is_ok_and(|own: IpAddr| own.is_loopback());
-    if is_itself { found.stopped(case) } else { found.obstacle(case) }
+    if is_itself { found.stopped(cx) } else { found.obstacle(cx) }
 }
 
 /// Puts the endpoints that the path uses first, and replaces a host with the container that publishes the port.
-fn select_endpoints<'a>(case: &Case<'a>, path: &mut Path<'a>) {
+fn select_endpoints<'a>(cx: &RequestContext<'a>, path: &mut Path<'a>) {
     let to = path.to.ip();
     if let Some(site) = &path.destination.site
         && site.space == Space::Host
-        && let Some((endpoint, _)) = case.inventory.published(&site.host, path.protocol, path.to)
+        && let Some((endpoint, _)) = cx.inventory.published(&site.host, path.protocol, path.to)
     {
-        path.destination = case.inventory.pinned_container(endpoint);
+        path.destination = cx.inventory.pinned_container(endpoint);
     }
 
     path.destination.endpoints.sort_by_key(|endpoint| !endpoint.ips().any(|own| own == to));
     if !path.source.pinned {
         path.source.endpoints.sort_by_key(|endpoint| {
             let is_on_link = endpoint.addresses.iter().any(|own| own.contains(&to));
-            (!is_on_link, case.inventory.is_overlay(&endpoint.network_id))
+            (!is_on_link, cx.inventory.is_overlay(&endpoint.network_id))
         });
     } else if path.from.is_none() && path.source.endpoints.len() > 1 {
         path.from =
@@ -296,9 +306,9 @@ fn select_endpoints<'a>(case: &Case<'a>, path: &mut Path<'a>) {
 }
 
 /// Tests as much as possible of a path whose source Trunkline cannot send from.
-fn from_outside<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Result<Tested, Error> {
+fn from_outside<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Result<Tested, Error> {
     let source = path.source.name.clone();
-    let inventory = case.inventory;
+    let inventory = cx.inventory;
     let Some(site) = path.destination.site.clone() else {
         return Err(Error::Invalid(format!(
             "neither {source} nor {} is a container or host of this cluster",
@@ -306,14 +316,14 @@ fn from_outside<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Result<Tested, E
         )));
     };
 
-    let mut steps = path.test(case).steps;
+    let mut steps = path.test(cx).steps;
     let mut method = format!("The request was simulated on the interface of {}", path.destination.name);
     if steps.is_empty() {
         let others = inventory.hosts.iter().map(|(id, ..)| id).filter(|host| **host != site.host);
         let stand_in = inventory.host(others.min_by_key(|host| **host != inventory.this).unwrap_or(&site.host));
         method = format!("The probe was sent from {} instead", stand_in.name);
         let mut substitute = Path { source: stand_in, from: None, ..path.clone() };
-        steps = substitute.test(case).steps;
+        steps = substitute.test(cx).steps;
         path.destination = substitute.destination;
 
         // A failure before the destination's host says nothing about the real source.

@@ -3,7 +3,7 @@
 //! The crate performs no I/O. [`explain`] asks an [`Observer`] to watch the namespaces on the path and to send a probe,
 //! and then reasons from what was observed:
 //!
-//! 1. `round` records every interface on which the probe appears, on each host.
+//! 1. `capture` records every interface on which the probe appears, on each host.
 //! 2. `trail` orders these sightings by following veth peers, bridges, parent interfaces and tunnels.
 //! 3. `narrate` turns the trail into steps.
 //! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
@@ -37,9 +37,10 @@
 mod address;
 mod any_mac;
 pub mod browser;
-mod case;
+mod capture;
 mod cause;
 mod containers;
+mod context;
 mod destination;
 mod diagnose;
 mod dns;
@@ -60,7 +61,6 @@ pub mod query;
 pub mod remedy;
 mod report;
 mod request;
-mod round;
 mod rule;
 pub mod runtime;
 mod several;

@@ -3,10 +3,10 @@
 //! Bonds and multipath routes choose a link by a hash of the ports, so a fault can hit some flows and spare others.
 //! Retransmissions hide such a fault from a single probe.
 
+use crate::capture::ProbeCapture;
 use crate::diagnose::{Leg, firewall_block};
 use crate::observation::{Class, Flow};
 use crate::query::{Action, Answer, Outcome};
-use crate::round::Round;
 use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, path};
 
 /// The number of probes, including the watched one. They find a loss of 10% in 98 of 100 runs.
@@ -67,24 +67,24 @@ pub(crate) fn untested() -> Step {
 }
 
 /// Watches single packets on the path of `leg` until one fails.
-pub(crate) fn watch_failure(leg: &Leg<'_>) -> Option<(Round, Outcome)> {
-    let case = leg.case;
-    let sites = leg.round.states.keys().cloned().collect();
-    let traced = path::to_trace(leg.case, leg.round);
+pub(crate) fn watch_failure(leg: &Leg<'_>) -> Option<(ProbeCapture, Outcome)> {
+    let cx = leg.cx;
+    let sites = leg.capture.states.keys().cloned().collect();
+    let traced = path::to_trace(leg.cx, leg.capture);
 
     for _ in 0..MAX_ROUNDS {
         let flow = new_flow(leg);
-        let (round, outcome) = Round::run(case, &sites, flow, &traced, || send(leg, vec![flow])?.pop());
+        let (capture, outcome) = ProbeCapture::run(cx, &sites, flow, &traced, || send(leg, vec![flow])?.pop());
         let Some(outcome) = outcome else { continue };
         if outcome == Outcome::PortInUse || !is_failure(leg, &outcome) {
             continue;
         }
 
         // The destination retransmits its reply, which can then arrive before the watch ends.
-        let is_back = round.hops_of(Class::Reply).any(|hop| Some(hop.at.site) == leg.origin && !hop.seen.outgoing);
-        let is_late = is_back && firewall_block(case, &round).is_none();
-        if !is_late && round.states.len() == sites.len() {
-            return Some((round, outcome));
+        let is_back = capture.hops_of(Class::Reply).any(|hop| Some(hop.at.site) == leg.origin && !hop.seen.outgoing);
+        let is_late = is_back && firewall_block(cx, &capture).is_none();
+        if !is_late && capture.states.len() == sites.len() {
+            return Some((capture, outcome));
         }
     }
     None
@@ -92,7 +92,7 @@ pub(crate) fn watch_failure(leg: &Leg<'_>) -> Option<(Round, Outcome)> {
 
 /// Tests other flows to a destination on another host that answers pings, because all pings share one flow. Returns the
 /// sample and a failed probe if there is loss on the way.
-pub(crate) fn beside_pings(leg: &Leg<'_>) -> Option<(Sample, (Round, Outcome))> {
+pub(crate) fn beside_pings(leg: &Leg<'_>) -> Option<(Sample, (ProbeCapture, Outcome))> {
     let from = leg.origin?;
     let to = leg.to.site.as_ref()?;
     if from.host == to.host {
@@ -109,17 +109,17 @@ pub(crate) fn beside_pings(leg: &Leg<'_>) -> Option<(Sample, (Round, Outcome))> 
         return None;
     }
 
-    let (round, outcome) = watch_failure(leg)?;
-    let receiver = round.states.get(to)?;
+    let (capture, outcome) = watch_failure(leg)?;
+    let receiver = capture.states.get(to)?;
     if !receiver.blocks.is_empty() {
         return None;
     }
-    Some((sample, (round, outcome)))
+    Some((sample, (capture, outcome)))
 }
 
 /// A probe that stands in for a ping needs no service, so any response will do.
 fn is_failure(leg: &Leg<'_>, outcome: &Outcome) -> bool {
-    if leg.flow.protocol == leg.round.flow.protocol {
+    if leg.flow.protocol == leg.capture.flow.protocol {
         *outcome != Outcome::Completed
     } else {
         *outcome == Outcome::Silent
@@ -127,12 +127,12 @@ fn is_failure(leg: &Leg<'_>, outcome: &Outcome) -> bool {
 }
 
 fn new_flow(leg: &Leg<'_>) -> Flow {
-    leg.case.flow(leg.flow.protocol, leg.flow.source, leg.flow.destination)
+    leg.cx.flow(leg.flow.protocol, leg.flow.source, leg.flow.destination)
 }
 
 fn send(leg: &Leg<'_>, flows: Vec<Flow>) -> Option<Vec<Outcome>> {
     let origin = leg.origin?;
-    let Answer::Outcomes(outcomes) = leg.case.act(origin, Action::Sample(flows))? else { return None };
+    let Answer::Outcomes(outcomes) = leg.cx.act(origin, Action::Sample(flows))? else { return None };
     Some(outcomes)
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::case::Case;
+use crate::capture::{Hop, ProbeCapture};
+use crate::context::RequestContext;
 use crate::diagnose::{Leg, counted_block, firewall_block};
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Space};
 use crate::query::{Action, Answer};
-use crate::round::{Hop, Round};
 use crate::{Cause, Place, Protocol, Status, Step, StepKind, narrate, network_policy, path, trail};
 
 /// A size that every link carries, in bytes.
@@ -25,7 +25,7 @@ const WAIT_MS: u32 = 1000;
 const SEARCH_WAIT_MS: u32 = 400;
 
 struct Test<'a> {
-    case: &'a Case<'a>,
+    cx: &'a RequestContext<'a>,
     sites: BTreeSet<Site>,
     source: &'a Site,
     destination: Option<&'a Site>,
@@ -36,13 +36,13 @@ struct Test<'a> {
 
 /// Returns the MTU step for the working path of a request.
 pub(crate) fn test(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
-    let round = leg.round;
+    let cx = leg.cx;
+    let capture = leg.capture;
     let trail = leg.trail;
     let destination = leg.to.site.as_ref();
     let first = trail.first().filter(|hop| hop.seen.outgoing && hop.at.link.kind != "loopback")?;
-    let flow = case.flow(Protocol::Icmp, round.flow.source, (round.flow.destination.ip(), 0).into());
-    let place = case.place_of(first.at);
+    let flow = cx.flow(Protocol::Icmp, capture.flow.source, (capture.flow.destination.ip(), 0).into());
+    let place = cx.place_of(first.at);
 
     let isolated = network_policy::drops_pings(leg);
     if isolated == Some(policy::Direction::Egress) {
@@ -52,39 +52,43 @@ pub(crate) fn test(leg: &Leg<'_>) -> Option<Step> {
         return Some(Step::ok(StepKind::Mtu, place, summary).with_status(Status::Unknown));
     }
 
-    let sites = round.states.keys().cloned().collect();
-    let test = Test { case, sites, source: first.at.site, destination, is_isolated: isolated.is_some(), flow };
+    let sites = capture.states.keys().cloned().collect();
+    let test = Test { cx, sites, source: first.at.site, destination, is_isolated: isolated.is_some(), flow };
     let (mtu, answered) = test.echo(flow, vec![FULL], WAIT_MS)?;
     if answered.contains(&mtu) {
-        return Some(passes(place, round, mtu));
+        return Some(passes(place, capture, mtu));
     }
 
     let (watched, mtu, passed) = test.watch(vec![FULL, SMALL], WAIT_MS)?;
     if passed.contains(&mtu) {
-        return Some(passes(place, round, mtu));
+        return Some(passes(place, capture, mtu));
     }
     if passed.is_empty() {
-        return Some(untested(place, round));
+        return Some(untested(place, capture));
     }
 
     if let Some(step) = test.size_filter(&watched) {
         // A rule against large pings does not affect other protocols.
         let is_for_icmp = step.is_icmp_rule;
         let step = step.note(format!("Small packets pass, but those of {mtu} bytes do not"));
-        return Some(if is_for_icmp && round.flow.protocol != Protocol::Icmp { untested(place, round) } else { step });
+        return Some(if is_for_icmp && capture.flow.protocol != Protocol::Icmp {
+            untested(place, capture)
+        } else {
+            step
+        });
     }
 
     let largest = test.search(mtu);
     if largest < MIN_PLAUSIBLE && destination.is_none() {
-        return Some(untested(place, round));
+        return Some(untested(place, capture));
     }
-    let step = too_large(case, trail, mtu, largest).notes(last_seen(case, &watched, first.at.site, mtu));
-    Some(allow_for_segment_size(step, round, largest))
+    let step = too_large(cx, trail, mtu, largest).notes(last_seen(cx, &watched, first.at.site, mtu));
+    Some(allow_for_segment_size(step, capture, largest))
 }
 
 /// Returns the step for a path on which pings of `mtu` bytes pass, possibly after an ICMP error lowered their size.
-fn passes(place: Place, round: &Round, mtu: u32) -> Step {
-    let Some(size) = tcp_packet_size(round).filter(|size| *size > mtu) else {
+fn passes(place: Place, capture: &ProbeCapture, mtu: u32) -> Step {
+    let Some(size) = tcp_packet_size(capture).filter(|size| *size > mtu) else {
         return Step::ok(StepKind::Mtu, place, format!("Full-size pings of {mtu} bytes pass"));
     };
 
@@ -94,17 +98,17 @@ fn passes(place: Place, round: &Round, mtu: u32) -> Step {
         .with_fix(format!("Clamp the TCP MSS on the router before the narrow link, or lower the source's MTU to {mtu}"))
 }
 
-/// Returns the size of the largest packets that the handshake in `round` allows.
-fn tcp_packet_size(round: &Round) -> Option<u32> {
-    let headers = if round.flow.destination.is_ipv4() { TCP_IPV4_HEADERS } else { TCP_IPV6_HEADERS };
+/// Returns the size of the largest packets that the handshake in `capture` allows.
+fn tcp_packet_size(capture: &ProbeCapture) -> Option<u32> {
+    let headers = if capture.flow.destination.is_ipv4() { TCP_IPV4_HEADERS } else { TCP_IPV6_HEADERS };
     // Each direction is limited by the segment size that the other side announces.
-    let request_mss = round.hops_of(Class::Request).filter_map(|hop| hop.seen.mss).min()?;
-    let reply_mss = round.hops_of(Class::Reply).filter_map(|hop| hop.seen.mss).min()?;
+    let request_mss = capture.hops_of(Class::Request).filter_map(|hop| hop.seen.mss).min()?;
+    let reply_mss = capture.hops_of(Class::Reply).filter_map(|hop| hop.seen.mss).min()?;
     Some(u32::from(request_mss.min(reply_mss)) + headers)
 }
 
-fn untested(place: Place, round: &Round) -> Step {
-    if round.flow.protocol != Protocol::Icmp {
+fn untested(place: Place, capture: &ProbeCapture) -> Step {
+    if capture.flow.protocol != Protocol::Icmp {
         // Many servers ignore pings. The step has no cause, so that it does not put a working service in doubt.
         let summary = "The path MTU is not tested, because the destination or a firewall ignores full-size pings";
         return Step::ok(StepKind::Mtu, place, summary).with_status(Status::Unknown);
@@ -117,9 +121,9 @@ fn untested(place: Place, round: &Round) -> Step {
         .with_fix("Test a port of the service instead, or allow large ICMP echo requests")
 }
 
-/// Reduces `step` to a warning if the TCP segments of `round` fit in packets of `largest` bytes.
-fn allow_for_segment_size(step: Step, round: &Round, largest: u32) -> Step {
-    let Some(size) = tcp_packet_size(round).filter(|size| *size <= largest) else { return step };
+/// Reduces `step` to a warning if the TCP segments of `capture` fit in packets of `largest` bytes.
+fn allow_for_segment_size(step: Step, capture: &ProbeCapture, largest: u32) -> Step {
+    let Some(size) = tcp_packet_size(capture).filter(|size| *size <= largest) else { return step };
     step.with_status(Status::Warning)
         .note(format!("TCP is not affected, because its packets have at most {size} bytes"))
 }
@@ -127,23 +131,23 @@ fn allow_for_segment_size(step: Step, round: &Round, largest: u32) -> Step {
 impl Test<'_> {
     /// Returns the sender's path MTU, and the sizes that got a reply.
     fn echo(&self, flow: Flow, sizes: Vec<u32>, wait_ms: u32) -> Option<(u32, Vec<u32>)> {
-        match self.case.act(self.source, Action::Echo { flow, sizes, wait_ms })? {
+        match self.cx.act(self.source, Action::Echo { flow, sizes, wait_ms })? {
             Answer::Echoes { mtu, answered } => Some((mtu, answered)),
             _ => None,
         }
     }
 
     /// Like `echo`, but if the destination's firewall ignores all echo requests, returns the sizes that arrived there.
-    fn watch(&self, sizes: Vec<u32>, wait_ms: u32) -> Option<(Round, u32, Vec<u32>)> {
-        let flow = self.case.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
-        let (round, result) = Round::run(self.case, &self.sites, flow, &[], || self.echo(flow, sizes, wait_ms));
+    fn watch(&self, sizes: Vec<u32>, wait_ms: u32) -> Option<(ProbeCapture, u32, Vec<u32>)> {
+        let flow = self.cx.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
+        let (capture, result) = ProbeCapture::run(self.cx, &self.sites, flow, &[], || self.echo(flow, sizes, wait_ms));
         let (mtu, mut passed) = result?;
 
         if passed.is_empty() {
             passed =
-                round.hops_of(Class::Request).filter(|hop| self.has_arrived(hop)).map(|hop| hop.seen.size).collect();
+                capture.hops_of(Class::Request).filter(|hop| self.has_arrived(hop)).map(|hop| hop.seen.size).collect();
         }
-        Some((round, mtu, passed))
+        Some((capture, mtu, passed))
     }
 
     /// Returns whether `hop` is as close to the destination as a ping can get.
@@ -154,21 +158,21 @@ impl Test<'_> {
     }
 
     /// Looks for a firewall rule or qdisc that drops the full-size packet, if the small one of `watched` got a reply.
-    fn size_filter(&self, watched: &Round) -> Option<Step> {
+    fn size_filter(&self, watched: &ProbeCapture) -> Option<Step> {
         if !watched.hops_of(Class::Reply).any(|hop| hop.at.site == self.source && !hop.seen.outgoing) {
             return None;
         }
 
-        let flow = self.case.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
-        let traced = path::to_trace(self.case, watched);
-        let (round, _) =
-            Round::run(self.case, &self.sites, flow, &traced, || self.echo(flow, vec![FULL], SEARCH_WAIT_MS));
+        let flow = self.cx.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
+        let traced = path::to_trace(self.cx, watched);
+        let (capture, _) =
+            ProbeCapture::run(self.cx, &self.sites, flow, &traced, || self.echo(flow, vec![FULL], SEARCH_WAIT_MS));
 
         // Other traffic also increases counters, so trust only those of the host on which the packet disappeared.
-        let last = |class, origin| trail::of_class(&round, origin, class).last().map(|hop| hop.at.site.host.clone());
+        let last = |class, origin| trail::of_class(&capture, origin, class).last().map(|hop| hop.at.site.host.clone());
         let host = last(Class::Reply, self.destination).or_else(|| last(Class::Request, Some(self.source)));
         let host = host.unwrap_or_else(|| self.source.host.clone());
-        firewall_block(self.case, &round).or_else(|| counted_block(self.case, &round, &host))
+        firewall_block(self.cx, &capture).or_else(|| counted_block(self.cx, &capture, &host))
     }
 
     /// Finds the largest size below `failed` that passes.
@@ -185,11 +189,11 @@ impl Test<'_> {
     }
 }
 
-fn last_seen(case: &Case<'_>, round: &Round, source: &Site, size: u32) -> Option<String> {
+fn last_seen(cx: &RequestContext<'_>, capture: &ProbeCapture, source: &Site, size: u32) -> Option<String> {
     for (packet, class, origin) in [("reply", Class::Reply, None), ("request", Class::Request, Some(source))] {
-        let hops = trail::follow(round, origin, |seen| seen.class == class && seen.size == size);
+        let hops = trail::follow(capture, origin, |seen| seen.class == class && seen.size == size);
         if let Some(&hop) = hops.last() {
-            return Some(format!("The full-size {packet} was last seen {}", narrate::position(case, hop)));
+            return Some(format!("The full-size {packet} was last seen {}", narrate::position(cx, hop)));
         }
     }
     None
@@ -200,7 +204,7 @@ fn overhead(hop: &Hop<'_>) -> u32 {
     hop.seen.tunnel.map_or(0, |tunnel| plan::overlay::overhead(tunnel.source.is_ipv6()))
 }
 
-fn too_large(case: &Case<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32) -> Step {
+fn too_large(cx: &RequestContext<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32) -> Step {
     let summary = format!("Packets of {mtu} bytes are lost, and the largest that pass have {largest} bytes");
     let fail = |place| Step::failed(StepKind::Mtu, Cause::MtuExceeded, place, summary.clone());
 
@@ -214,16 +218,16 @@ fn too_large(case: &Case<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32) -> Step
         let is_sender_wrong = matches!(at.site.space, Space::Overlay(_))
             && at.state.links.iter().any(|link| link.vxlan.is_some() && link.mtu < mtu);
         let (change, value) = if is_sender_wrong { (trail[0].at, at.link.mtu) } else { (at, needed) };
-        return fail(case.place_of(at))
-            .note(format!("The MTU of {} is {}, but the packet needs {needed}", case.name_of(at), at.link.mtu))
-            .with_fix(case.run_at(change, &format!("ip link set {} mtu {value}", change.link.name)));
+        return fail(cx.place_of(at))
+            .note(format!("The MTU of {} is {}, but the packet needs {needed}", cx.name_of(at), at.link.mtu))
+            .with_fix(cx.run_at(change, &format!("ip link set {} mtu {value}", change.link.name)));
     }
 
     let is_overlay = trail.iter().any(|hop| matches!(hop.at.site.space, Space::Overlay(_)));
     let network =
-        trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| case.place_of(hop.at).network);
+        trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| cx.place_of(hop.at).network);
     let lower = match network {
-        Some(network) => format!("lower that of {network}. {}", case.set_option(&network, "mtu", &largest.to_string())),
+        Some(network) => format!("lower that of {network}. {}", cx.set_option(&network, "mtu", &largest.to_string())),
         None => format!("lower the MTU of the sending host to {largest}"),
     };
     fail(Place::default())

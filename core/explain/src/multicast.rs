@@ -8,11 +8,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use model::view::{EndpointView, NetworkView};
 use policy::Direction;
 
-use crate::case::Case;
-use crate::inventory::{Side, Site};
+use crate::capture::{Interface, ProbeCapture};
+use crate::context::RequestContext;
+use crate::inventory::{PathEnd, Site};
 use crate::observation::{Flow, GroupState, Route, Space};
 use crate::path::Path;
-use crate::round::{Interface, Round};
 use crate::{Cause, Error, Family, Place, Protocol, Request, Status, Step, StepKind, network_policy, step};
 
 /// The most possible receivers that one request inspects.
@@ -21,12 +21,12 @@ const MAX_RECEIVERS: usize = 128;
 const MAX_WATCHED: usize = 32;
 
 /// Returns whether `address` is a multicast group, or a broadcast address from the point of view of `source`.
-pub(crate) fn is_group(address: IpAddr, source: &Side<'_>) -> bool {
+pub(crate) fn is_group(address: IpAddr, source: &PathEnd<'_>) -> bool {
     address.is_multicast() || address == Ipv4Addr::BROADCAST || with_broadcast(source, address).is_some()
 }
 
 /// Returns the endpoint whose subnet has the broadcast address `address`. A /31 has none (RFC 3021).
-fn with_broadcast<'a>(source: &Side<'a>, address: IpAddr) -> Option<&'a EndpointView> {
+fn with_broadcast<'a>(source: &PathEnd<'a>, address: IpAddr) -> Option<&'a EndpointView> {
     if !address.is_ipv4() {
         return None;
     }
@@ -38,7 +38,11 @@ fn has_broadcast(endpoint: &EndpointView, address: IpAddr) -> bool {
 }
 
 /// Returns the steps from the source to the receivers. The last one has failed, or is unverified.
-pub(crate) fn inspect<'a>(case: &'a Case<'a>, request: &Request, path: &mut Path<'a>) -> Result<Vec<Step>, Error> {
+pub(crate) fn inspect<'a>(
+    cx: &'a RequestContext<'a>,
+    request: &Request,
+    path: &mut Path<'a>,
+) -> Result<Vec<Step>, Error> {
     let group = path.to.ip();
     let name = path.source.name.clone();
     let invalid = |problem: &str| Err(Error::Invalid(format!("cannot test {group}: {problem}")));
@@ -56,16 +60,16 @@ pub(crate) fn inspect<'a>(case: &'a Case<'a>, request: &Request, path: &mut Path
         Protocol::Tcp => path.protocol = Protocol::Udp,
         Protocol::Udp | Protocol::Icmp => {}
     }
-    path.destination = Side::outside(group);
+    path.destination = PathEnd::outside(group);
 
     let mut steps = Vec::new();
-    let is_done = match send(case, path, &site, &mut steps) {
+    let is_done = match send(cx, path, &site, &mut steps) {
         Some(delivery) => delivery.follow(&path.source, &mut steps).is_some(),
         None => steps.last().is_some_and(|step| step.status == Status::Failed),
     };
     if !is_done {
         let summary = format!("The interfaces and forwarding entries of {name} could not be inspected");
-        let step = Step::failed(StepKind::Interface, Cause::NotInspected, case.place(&site), summary);
+        let step = Step::failed(StepKind::Interface, Cause::NotInspected, cx.place(&site), summary);
         let fix = "Check that the source is running, and that the daemon on its host is reachable and up to date";
         steps.push(step.with_status(Status::Unknown).with_fix(fix));
     }
@@ -73,17 +77,22 @@ pub(crate) fn inspect<'a>(case: &'a Case<'a>, request: &Request, path: &mut Path
 }
 
 /// Returns the interface that has one of the endpoint's addresses.
-fn interface_of<'r>(round: &'r Round, site: &Site, endpoint: &EndpointView) -> Option<Interface<'r>> {
-    round.interfaces_in(site).find(|at| endpoint.ips().any(|own| at.has(own)))
+fn interface_of<'r>(capture: &'r ProbeCapture, site: &Site, endpoint: &EndpointView) -> Option<Interface<'r>> {
+    capture.interfaces_in(site).find(|at| endpoint.ips().any(|own| at.has(own)))
 }
 
 /// Appends the step in which the source chooses a network. Returns `None` if that fails or cannot be inspected.
-fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Vec<Step>) -> Option<Delivery<'a>> {
+fn send<'a>(
+    cx: &'a RequestContext<'a>,
+    path: &mut Path<'a>,
+    site: &Site,
+    steps: &mut Vec<Step>,
+) -> Option<Delivery<'a>> {
     let source = &path.source;
     let group = path.to.ip();
-    let flow = case.flow(path.protocol, None, path.to);
-    let round = Round::inspect(case, &[site.clone()].into(), flow);
-    let is_inspected = round.states.get(site).is_some_and(|state| state.group.is_some());
+    let flow = cx.flow(path.protocol, None, path.to);
+    let capture = ProbeCapture::inspect(cx, &[site.clone()].into(), flow);
+    let is_inspected = capture.states.get(site).is_some_and(|state| state.group.is_some());
     if !is_inspected {
         return None;
     }
@@ -91,9 +100,9 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
     let pinned = if source.pinned { source.endpoint() } else { None };
     let broadcast = with_broadcast(source, group);
     let used = match broadcast.or(pinned) {
-        Some(endpoint) => Some(interface_of(&round, site, endpoint)?),
-        None => match case.route(site, flow, None)? {
-            Route::Via { link, .. } => round.interface(site, link),
+        Some(endpoint) => Some(interface_of(&capture, site, endpoint)?),
+        None => match cx.route(site, flow, None)? {
+            Route::Via { link, .. } => capture.interface(site, link),
             _ => None,
         },
     };
@@ -101,17 +110,17 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
     let endpoints = || source.endpoints.iter().copied();
     let routed = used.and_then(|at| endpoints().find(|endpoint| endpoint.ips().any(|own| at.has(own))));
     let with_multicast = endpoints()
-        .find(|endpoint| case.inventory.network(&endpoint.network_id).is_some_and(|view| view.settings.multicast));
+        .find(|endpoint| cx.inventory.network(&endpoint.network_id).is_some_and(|view| view.settings.multicast));
     let endpoint = routed.or(with_multicast).or(source.endpoint())?;
-    let network = case.inventory.network(&endpoint.network_id)?;
-    let own = interface_of(&round, site, endpoint)?;
+    let network = cx.inventory.network(&endpoint.network_id)?;
+    let own = interface_of(&capture, site, endpoint)?;
     if !own.link.up || routed.is_none() {
-        steps.push(unsent(case, path, network, own, used));
+        steps.push(unsent(cx, path, network, own, used));
         return None;
     }
 
     let summary = format!("{group} dev {}, on network {}", own.link.name, network.name);
-    let mut step = Step::ok(StepKind::Route, case.place_of(own), summary);
+    let mut step = Step::ok(StepKind::Route, cx.place_of(own), summary);
     if pinned.is_some() && broadcast.is_none() {
         step = step.note("This assumes that the application selects the interface");
     }
@@ -119,20 +128,20 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
 
     let overlay = Site { host: site.host.clone(), space: Space::Overlay(network.id.clone()) };
     path.from = endpoint.ips().find(|own| Family::of(*own) == Family::of(group));
-    path.source = case.inventory.pinned_container(endpoint);
+    path.source = cx.inventory.pinned_container(endpoint);
     if let Some(summary) = local_only(network)
         && network.endpoints.iter().any(|other| other.host != site.host)
     {
-        let fix = case.set_option(&network.name, "multicast", "true");
-        steps.push(Step::failed(StepKind::Fdb, Cause::Isolated, case.place(&overlay), summary).with_fix(fix));
+        let fix = cx.set_option(&network.name, "multicast", "true");
+        steps.push(Step::failed(StepKind::Fdb, Cause::Isolated, cx.place(&overlay), summary).with_fix(fix));
         return None;
     }
-    Some(Delivery { case, network, overlay, flow: Flow { source: path.from, ..flow } })
+    Some(Delivery { cx, network, overlay, flow: Flow { source: path.from, ..flow } })
 }
 
 /// Explains why the packet does not leave through `own`, the interface on `network`. Its route leads to `used`.
 fn unsent(
-    case: &Case<'_>,
+    cx: &RequestContext<'_>,
     path: &Path<'_>,
     network: &NetworkView,
     own: Interface<'_>,
@@ -141,10 +150,10 @@ fn unsent(
     let name = &path.source.name;
     let group = path.to.ip();
     let link = &own.link.name;
-    let place = case.place_of(own);
+    let place = cx.place_of(own);
     if !own.link.up {
         return Step::failed(StepKind::Interface, Cause::InterfaceDown, place, format!("{link} of {name} is down"))
-            .with_fix(case.run_at(own, &format!("ip link set {link} up")));
+            .with_fix(cx.run_at(own, &format!("ip link set {link} up")));
     }
 
     let step = match used {
@@ -156,11 +165,11 @@ fn unsent(
     };
     if let Some(note) = local_only(network) {
         // The option also adds the routes.
-        return step.note(note).with_fix(case.set_option(&network.name, "multicast", "true"));
+        return step.note(note).with_fix(cx.set_option(&network.name, "multicast", "true"));
     }
 
     let table = if group.is_ipv6() { " table local" } else { "" };
-    let add = case.run_at(own, &format!("ip route add {group} dev {link}{table}"));
+    let add = cx.run_at(own, &format!("ip route add {group} dev {link}{table}"));
     step.with_fix(format!("Select {link} in the application, or add a route. {add}"))
 }
 
@@ -174,7 +183,7 @@ fn local_only(network: &NetworkView) -> Option<String> {
 
 /// The part of the path after the source has chosen a network.
 struct Delivery<'a> {
-    case: &'a Case<'a>,
+    cx: &'a RequestContext<'a>,
     network: &'a NetworkView,
     /// The network's namespace on the source's host, which exists only for an overlay.
     overlay: Site,
@@ -183,17 +192,17 @@ struct Delivery<'a> {
 
 impl Delivery<'_> {
     /// Appends the remaining steps. Returns `None` if the source's host cannot be inspected.
-    fn follow(&self, source: &Side<'_>, steps: &mut Vec<Step>) -> Option<()> {
-        let Self { case, network, flow, .. } = *self;
+    fn follow(&self, source: &PathEnd<'_>, steps: &mut Vec<Step>) -> Option<()> {
+        let Self { cx, network, flow, .. } = *self;
         // The report ends at the first failure, so a dropped packet needs no special case.
-        if let Some(step) = network_policy::predict(case, source, Direction::Egress, flow) {
+        if let Some(step) = network_policy::predict(cx, source, Direction::Egress, flow) {
             steps.push(step);
         }
 
         let mut copies = None;
         if network.settings.multicast {
-            let mut round = Round::inspect(case, &[self.overlay.clone()].into(), flow);
-            let state = round.states.remove(&self.overlay)?;
+            let mut capture = ProbeCapture::inspect(cx, &[self.overlay.clone()].into(), flow);
+            let state = capture.states.remove(&self.overlay)?;
             let group = state.group?;
             steps.push(self.describe(&group));
             copies = Some(group);
@@ -206,9 +215,9 @@ impl Delivery<'_> {
         let mut receivers = Vec::new();
         let mut uninspected = others.len();
         for batch in others[..others.len().min(MAX_RECEIVERS)].chunks(MAX_WATCHED) {
-            let sides: Vec<_> = batch.iter().map(|other| case.inventory.pinned_container(other)).collect();
-            let round = Round::inspect(case, &sides.iter().filter_map(|side| side.site.clone()).collect(), flow);
-            for found in sides.iter().filter_map(|side| self.receive(&round, side, copies.as_ref())) {
+            let ends: Vec<_> = batch.iter().map(|other| cx.inventory.pinned_container(other)).collect();
+            let capture = ProbeCapture::inspect(cx, &ends.iter().filter_map(|end| end.site.clone()).collect(), flow);
+            for found in ends.iter().filter_map(|end| self.receive(&capture, end, copies.as_ref())) {
                 uninspected -= 1;
                 if let Some(step) = found {
                     receivers.push(step);
@@ -231,7 +240,7 @@ impl Delivery<'_> {
 
     fn host_name(&self, vtep: IpAddr) -> String {
         match self.network.endpoints.iter().find(|endpoint| self.vtep(endpoint) == Some(vtep)) {
-            Some(endpoint) => self.case.inventory.host_name(&endpoint.host),
+            Some(endpoint) => self.cx.inventory.host_name(&endpoint.host),
             None => vtep.to_string(),
         }
     }
@@ -243,17 +252,17 @@ impl Delivery<'_> {
 
         let hosts = if hosts.is_empty() { "no other host".into() } else { step::list(hosts) };
         let table = if copies.uses_mdb { "multicast database (MDB)" } else { "flood list" };
-        Step::ok(StepKind::Fdb, self.case.place(&self.overlay), format!("The {table} sends copies to {hosts}"))
+        Step::ok(StepKind::Fdb, self.cx.place(&self.overlay), format!("The {table} sends copies to {hosts}"))
     }
 
     /// Returns the step for one container if it is a receiver. The outer `None` means that it was not inspected.
-    fn receive(&self, round: &Round, side: &Side<'_>, copies: Option<&GroupState>) -> Option<Option<Step>> {
-        let case = self.case;
-        let name = &side.name;
-        let endpoint = side.endpoint()?;
+    fn receive(&self, capture: &ProbeCapture, end: &PathEnd<'_>, copies: Option<&GroupState>) -> Option<Option<Step>> {
+        let cx = self.cx;
+        let name = &end.name;
+        let endpoint = end.endpoint()?;
         let to = self.flow.destination;
-        let site = side.site.as_ref()?;
-        let at = interface_of(round, site, endpoint)?;
+        let site = end.site.as_ref()?;
+        let at = interface_of(capture, site, endpoint)?;
 
         let group = to.ip();
         let port = to.port();
@@ -266,19 +275,19 @@ impl Delivery<'_> {
 
         let vtep = self.vtep(endpoint);
         let lacks_copy = copies.is_some_and(|copies| vtep.is_none_or(|vtep| !copies.vteps.contains(&vtep)));
-        let place = case.place_of(at);
-        let host = case.inventory.host_name(&endpoint.host);
+        let place = cx.place_of(at);
+        let host = cx.inventory.host_name(&endpoint.host);
         let fail = |kind, cause, summary: String| Step::failed(kind, cause, place.clone(), summary);
-        let policy = network_policy::predict(case, side, Direction::Ingress, self.flow);
+        let policy = network_policy::predict(cx, end, Direction::Ingress, self.flow);
 
         let step = if group.is_multicast() && !joined.contains(&at.link.index) {
-            let interfaces = joined.iter().filter_map(|index| round.interface(at.site, *index));
+            let interfaces = joined.iter().filter_map(|index| capture.interface(at.site, *index));
             let links = step::list(interfaces.map(|other| &other.link.name));
             let summary = format!("{name} has joined {group} on {links}, but not on {}", at.link.name);
             fail(StepKind::Socket, Cause::NotListening, summary)
                 .with_fix(format!("Configure the application to join the group on {}", at.link.name))
         } else if endpoint.host != self.overlay.host && lacks_copy {
-            let sender = case.inventory.host_name(&self.overlay.host);
+            let sender = cx.inventory.host_name(&self.overlay.host);
             fail(StepKind::Fdb, Cause::FdbMissing, format!("{sender} sends no copy to {host}, where {name} runs"))
                 .defer_to_check(format!(
                     "Check that {name} may send IGMP and MLD, and run `trunkline check` on {sender}"

@@ -2,48 +2,48 @@
 
 use std::net::SocketAddr;
 
-use crate::case::Case;
+use crate::capture::{Hop, ProbeCapture};
+use crate::context::RequestContext;
 use crate::observation::{Class, Space};
-use crate::round::{Hop, Round};
 use crate::trail::Handoff;
 use crate::{Place, Step, StepKind};
 
 /// Returns one step for each thing that happened along `trail`.
-pub(crate) fn narrate(case: &Case<'_>, round: &Round, trail: &[Hop<'_>]) -> Vec<Step> {
+pub(crate) fn narrate(cx: &RequestContext<'_>, capture: &ProbeCapture, trail: &[Hop<'_>]) -> Vec<Step> {
     let mut steps = Vec::new();
     for (index, hop) in trail.iter().enumerate() {
         let previous = index.checked_sub(1).map(|index| trail[index]);
-        let wanted = round.flow.destination;
+        let wanted = capture.flow.destination;
         let actual = hop.seen.destination;
         if previous.is_none() && hop.seen.class == Class::Request && wanted != actual {
             let summary = format!("Destination {} becomes {}", socket(wanted), socket(actual));
-            steps.push(Step::ok(StepKind::Nat, case.place(hop.at.site), summary));
+            steps.push(Step::ok(StepKind::Nat, cx.place(hop.at.site), summary));
         }
         if let Some(previous) = previous {
-            steps.extend(between(case, round, previous, *hop));
+            steps.extend(between(cx, capture, previous, *hop));
         }
 
-        if let Some(handoff) = Handoff::observed(case, round, trail, index)
+        if let Some(handoff) = Handoff::observed(cx, capture, trail, index)
             && !handoff.at.encrypts()
         {
-            steps.push(route(case, &handoff));
+            steps.push(route(cx, &handoff));
             if let Some(mac) = handoff.mac
                 && !handoff.at.link.no_arp
             {
                 let summary = format!("{} is at {mac}", handoff.next_hop());
-                steps.push(Step::ok(StepKind::Neighbor, case.place_of(hop.at), summary));
+                steps.push(Step::ok(StepKind::Neighbor, cx.place_of(hop.at), summary));
             }
         }
 
-        if let Some(step) = on_interface(case, round, *hop) {
+        if let Some(step) = on_interface(cx, capture, *hop) {
             steps.push(step);
         }
     }
     steps
 }
 
-pub(crate) fn route(case: &Case<'_>, handoff: &Handoff<'_>) -> Step {
-    Step::ok(StepKind::Route, case.place_of(handoff.at), route_text(handoff))
+pub(crate) fn route(cx: &RequestContext<'_>, handoff: &Handoff<'_>) -> Step {
+    Step::ok(StepKind::Route, cx.place_of(handoff.at), route_text(handoff))
 }
 
 /// Formats a routing decision like `ip route get`.
@@ -65,26 +65,26 @@ pub(crate) fn socket(address: SocketAddr) -> String {
 }
 
 /// Says where a packet was seen, such as `leaving eth0 of web`.
-pub(crate) fn position(case: &Case<'_>, hop: Hop<'_>) -> String {
-    format!("{} {}", if hop.seen.outgoing { "leaving" } else { "arriving on" }, case.name_of(hop.at))
+pub(crate) fn position(cx: &RequestContext<'_>, hop: Hop<'_>) -> String {
+    format!("{} {}", if hop.seen.outgoing { "leaving" } else { "arriving on" }, cx.name_of(hop.at))
 }
 
-fn between(case: &Case<'_>, round: &Round, from: Hop<'_>, to: Hop<'_>) -> Vec<Step> {
+fn between(cx: &RequestContext<'_>, capture: &ProbeCapture, from: Hop<'_>, to: Hop<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     if from.seen.tunnel.is_none()
         && let Some(tunnel) = to.seen.tunnel
     {
         if let Some((_, mac)) = from.seen.macs {
             let summary = format!("{mac} is behind {}", tunnel.destination.ip());
-            steps.push(Step::ok(StepKind::Fdb, case.place_of(from.at), summary));
+            steps.push(Step::ok(StepKind::Fdb, cx.place_of(from.at), summary));
         }
         let summary = format!("Encapsulated in VXLAN (VNI {}, UDP port {})", tunnel.vni, tunnel.destination.port());
-        steps.push(Step::ok(StepKind::Tunnel, case.place_of(from.at), summary));
+        steps.push(Step::ok(StepKind::Tunnel, cx.place_of(from.at), summary));
     }
 
-    if from.seen.outgoing && !to.seen.outgoing && round.is_uplink(from.at) {
-        let sender = case.inventory.host_name(&from.at.site.host);
-        let receiver = case.inventory.host_name(&to.at.site.host);
+    if from.seen.outgoing && !to.seen.outgoing && capture.is_uplink(from.at) {
+        let sender = cx.inventory.host_name(&from.at.site.host);
+        let receiver = cx.inventory.host_name(&to.at.site.host);
         let summary = format!("Crosses the network from {sender} to {receiver}");
         steps.push(Step::ok(StepKind::Switch, Place::default(), summary));
     }
@@ -100,19 +100,19 @@ fn between(case: &Case<'_>, round: &Round, from: Hop<'_>, to: Hop<'_>) -> Vec<St
         } else {
             format!("{} forwards {ports}", bridge.link.name)
         };
-        steps.push(Step::ok(StepKind::Bridge, case.place_of(bridge), summary));
+        steps.push(Step::ok(StepKind::Bridge, cx.place_of(bridge), summary));
     }
 
     let sides =
         [("Source", from.seen.source, to.seen.source), ("Destination", from.seen.destination, to.seen.destination)];
     for (side, before, after) in sides.into_iter().filter(|(_, before, after)| before != after) {
-        let place = if from.at.site == to.at.site { case.place(to.at.site) } else { Place::default() };
+        let place = if from.at.site == to.at.site { cx.place(to.at.site) } else { Place::default() };
         steps.push(Step::ok(StepKind::Nat, place, format!("{side} {} becomes {}", socket(before), socket(after))));
     }
     steps
 }
 
-fn on_interface(case: &Case<'_>, round: &Round, hop: Hop<'_>) -> Option<Step> {
+fn on_interface(cx: &RequestContext<'_>, capture: &ProbeCapture, hop: Hop<'_>) -> Option<Step> {
     let link = hop.at.link;
     let outgoing = hop.seen.outgoing;
 
@@ -122,7 +122,7 @@ fn on_interface(case: &Case<'_>, round: &Round, hop: Hop<'_>) -> Option<Step> {
         (StepKind::Tunnel, format!("{} by WireGuard", if outgoing { "Encrypted" } else { "Decrypted" }))
     } else if link.vxlan.is_some() && !outgoing {
         (StepKind::Tunnel, format!("Decapsulated by {}", link.name))
-    } else if link.port.is_some() && !round.is_uplink(hop.at) {
+    } else if link.port.is_some() && !capture.is_uplink(hop.at) {
         // The step of the bridge covers its ports.
         return None;
     } else {
@@ -131,5 +131,5 @@ fn on_interface(case: &Case<'_>, round: &Round, hop: Hop<'_>) -> Option<Step> {
         let verb = if outgoing { "Leaves through" } else { "Arrives on" };
         (StepKind::Interface, format!("{verb} {} ({details})", link.name))
     };
-    Some(Step::ok(kind, case.place_of(hop.at), summary))
+    Some(Step::ok(kind, cx.place_of(hop.at), summary))
 }

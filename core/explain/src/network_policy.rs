@@ -10,11 +10,11 @@ use model::Name;
 use model::view::EndpointView;
 use policy::{Direction, Identity, Packet, Policy, Verdict, Workload, evaluate};
 
-use crate::case::Case;
+use crate::capture::Hop;
+use crate::context::RequestContext;
 use crate::diagnose::Leg;
-use crate::inventory::{Inventory, Side};
+use crate::inventory::{Inventory, PathEnd};
 use crate::observation::{Block, Class, Flow, Route, Space};
-use crate::round::Hop;
 use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind, step};
 
 /// The prefixes of the names of the nftables tables that enforce policies.
@@ -29,7 +29,7 @@ const IPPROTO_ICMPV6: u8 = 58;
 
 /// The verdict of the policies at one end of a request.
 struct Decision<'a> {
-    side: &'a Side<'a>,
+    end: &'a PathEnd<'a>,
     subject: Identity,
     direction: Direction,
     /// The request as that end's rules see it, such as `TCP port 80 from 10.0.0.2`.
@@ -45,7 +45,7 @@ pub(crate) fn is_enforced_by(block: &Block) -> bool {
 /// Returns the failing step if a policy drops the request where its trail ends.
 pub(crate) fn dropped(leg: &Leg<'_>) -> Option<Step> {
     let mut responses =
-        leg.round.hops().filter(|hop| matches!(hop.seen.class, Class::Reply | Class::Reset | Class::Error(_)));
+        leg.capture.hops().filter(|hop| matches!(hop.seen.class, Class::Reply | Class::Reset | Class::Error(_)));
     if leg.direction != Way::Request || responses.any(|hop| is_inside(&hop, leg.to)) {
         return None;
     }
@@ -63,22 +63,22 @@ pub(crate) fn dropped(leg: &Leg<'_>) -> Option<Step> {
             && let Some(decision) = decide(leg, direction, leg.flow.protocol)
             && !decision.verdict.is_allowed()
         {
-            return decision.step(leg.case);
+            return decision.step(leg.cx);
         }
     }
     None
 }
 
-fn is_inside(hop: &Hop<'_>, side: &Side<'_>) -> bool {
-    Some(hop.at.site) == side.site.as_ref()
+fn is_inside(hop: &Hop<'_>, end: &PathEnd<'_>) -> bool {
+    Some(hop.at.site) == end.site.as_ref()
 }
 
-fn is_on_host(hop: &Hop<'_>, side: &Side<'_>) -> bool {
-    side.site.as_ref().is_some_and(|site| site.host == hop.at.site.host)
+fn is_on_host(hop: &Hop<'_>, end: &PathEnd<'_>) -> bool {
+    end.site.as_ref().is_some_and(|site| site.host == hop.at.site.host)
 }
 
 /// Returns whether the packet at `hop` is past the egress rules of `source`.
-fn has_left(hop: &Hop<'_>, source: &Side<'_>) -> bool {
+fn has_left(hop: &Hop<'_>, source: &PathEnd<'_>) -> bool {
     let is_sent_out = hop.seen.outgoing && hop.at.site.space == Space::Host;
     is_sent_out || hop.seen.tunnel.is_some() || !is_on_host(hop, source)
 }
@@ -86,78 +86,78 @@ fn has_left(hop: &Hop<'_>, source: &Side<'_>) -> bool {
 /// Returns the step for the policies at one end of a request that was answered, or `None` if that end is not isolated.
 pub(crate) fn passed(leg: &Leg<'_>, direction: Direction) -> Option<Step> {
     let decision = decide(leg, direction, leg.flow.protocol)?;
-    let step = decision.step(leg.case)?;
+    let step = decision.step(leg.cx)?;
     if decision.verdict.is_allowed() {
         return Some(step);
     }
 
-    let summary = format!("The policies of {} do not allow {}, but it passes", decision.side.name, decision.packet);
+    let summary = format!("The policies of {} do not allow {}, but it passes", decision.end.name, decision.packet);
     let fix = "Run `trunkline check` on its host to find unprotected interfaces and rules that are not in force";
     Some(Step { summary, status: Status::Warning, cause: None, ..step }.defer_to_check(fix))
 }
 
-/// Returns the first end at which a policy drops pings between the two sides, if any.
+/// Returns the first end at which a policy drops pings between the source and the destination, if any.
 pub(crate) fn drops_pings(leg: &Leg<'_>) -> Option<Direction> {
-    [Direction::Egress, Direction::Ingress]
-        .into_iter()
-        .find(|end| decide(leg, *end, Protocol::Icmp).is_some_and(|decision| !decision.verdict.is_allowed()))
+    [Direction::Egress, Direction::Ingress].into_iter().find(|direction| {
+        decide(leg, *direction, Protocol::Icmp).is_some_and(|decision| !decision.verdict.is_allowed())
+    })
 }
 
-/// Returns the step for the policies of `side` on `flow`, or `None` if it is not isolated.
-pub(crate) fn predict(case: &Case<'_>, side: &Side<'_>, direction: Direction, flow: Flow) -> Option<Step> {
+/// Returns the step for the policies of `end` on `flow`, or `None` if it is not isolated.
+pub(crate) fn predict(cx: &RequestContext<'_>, end: &PathEnd<'_>, direction: Direction, flow: Flow) -> Option<Step> {
     let (own, other) = match direction {
         Direction::Egress => (flow.source, flow.destination.ip()),
         Direction::Ingress => (None, flow.source?),
     };
-    let destination = case.inventory.socket_behind(side, flow.protocol, flow.destination);
+    let destination = cx.inventory.socket_behind(end, flow.protocol, flow.destination);
     let port = if direction == Direction::Ingress { destination.port() } else { flow.destination.port() };
-    let decision = evaluate_side(case, side, direction, flow.protocol, own, other, port)?;
-    decision.step(case)
+    let decision = evaluate_end(cx, end, direction, flow.protocol, own, other, port)?;
+    decision.step(cx)
 }
 
-/// Returns the failing step if policies keep the DNS server from forwarding the queries of `side` to any of `servers`.
-pub(crate) fn stops_forwarding(case: &Case<'_>, side: &Side<'_>, servers: &[IpAddr]) -> Option<Step> {
-    let allowed = case.inventory.policies.dns_servers(&identity(side.endpoint()?))?;
+/// Returns the failing step if policies keep the DNS server from forwarding the queries of `end` to any of `servers`.
+pub(crate) fn stops_forwarding(cx: &RequestContext<'_>, end: &PathEnd<'_>, servers: &[IpAddr]) -> Option<Step> {
+    let allowed = cx.inventory.policies.dns_servers(&identity(end.endpoint()?))?;
     if servers.iter().any(|server| allowed.iter().any(|range| range.contains(server))) {
         return None;
     }
 
-    let flow = case.flow(Protocol::Udp, None, (*servers.first()?, plan::dns::PORT).into());
-    predict(case, side, Direction::Egress, flow).filter(|step| step.status == Status::Failed)
+    let flow = cx.flow(Protocol::Udp, None, (*servers.first()?, plan::dns::PORT).into());
+    predict(cx, end, Direction::Egress, flow).filter(|step| step.status == Status::Failed)
 }
 
 fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option<Decision<'a>> {
-    if leg.case.inventory.policies.is_empty() || leg.from.site == leg.to.site {
+    if leg.cx.inventory.policies.is_empty() || leg.from.site == leg.to.site {
         return None;
     }
 
-    let (side, own, other, port) = match direction {
+    let (end, own, other, port) = match direction {
         Direction::Egress => {
             let source = leg.trail.first().map(|hop| hop.seen.source.ip()).or(leg.flow.source);
             (leg.from, source, leg.flow.destination.ip(), leg.flow.destination.port())
         }
         Direction::Ingress => {
             let (source, destination) = arrival(leg)?;
-            let destination = leg.case.inventory.socket_behind(leg.to, protocol, destination);
+            let destination = leg.cx.inventory.socket_behind(leg.to, protocol, destination);
             (leg.to, Some(destination.ip()), source, destination.port())
         }
     };
-    evaluate_side(leg.case, side, direction, protocol, own, other, port)
+    evaluate_end(leg.cx, end, direction, protocol, own, other, port)
 }
 
-/// Evaluates the policies of `side` for a packet between its address `own` and `other`, with the destination `port`.
-fn evaluate_side<'a>(
-    case: &Case<'a>,
-    side: &'a Side<'a>,
+/// Evaluates the policies of `end` for a packet between its address `own` and `other`, with the destination `port`.
+fn evaluate_end<'a>(
+    cx: &RequestContext<'a>,
+    end: &'a PathEnd<'a>,
     direction: Direction,
     protocol: Protocol,
     own: Option<IpAddr>,
     other: IpAddr,
     port: u16,
 ) -> Option<Decision<'a>> {
-    let inventory = case.inventory;
-    let owner = own.and_then(|own| side.endpoints.iter().copied().find(|endpoint| has_address(endpoint, own)));
-    let endpoint = owner.or(side.endpoint()).filter(|endpoint| endpoint.exposed.is_none())?;
+    let inventory = cx.inventory;
+    let owner = own.and_then(|own| end.endpoints.iter().copied().find(|endpoint| has_address(endpoint, own)));
+    let endpoint = owner.or(end.endpoint()).filter(|endpoint| endpoint.exposed.is_none())?;
     if direction == Direction::Egress && port == plan::dns::PORT && endpoint.name_servers.contains(&other) {
         return None;
     }
@@ -178,13 +178,7 @@ fn evaluate_side<'a>(
     let peer = peer.map(identity);
     let packet = Packet { subject: &subject, direction, address: other, peer: peer.as_ref(), protocol: number, port };
     let verdict = evaluate_port(inventory, endpoint, &packet);
-    Some(Decision {
-        side,
-        subject,
-        direction,
-        packet: format!("{service} {} {name}", direction.preposition()),
-        verdict,
-    })
+    Some(Decision { end, subject, direction, packet: format!("{service} {} {name}", direction.preposition()), verdict })
 }
 
 /// Returns whether the policies of `endpoint` allow pings to or from `address`.
@@ -218,7 +212,7 @@ fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
     let host = &leg.to.site.as_ref()?.host;
     let Some(last) = leg.trail.last() else {
         let source = unsent_source(leg)?;
-        let published = leg.case.inventory.published(host, leg.flow.protocol, leg.flow.destination);
+        let published = leg.cx.inventory.published(host, leg.flow.protocol, leg.flow.destination);
         return Some((source, published.map_or(leg.flow.destination, |(_, to)| to)));
     };
 
@@ -226,7 +220,7 @@ fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
     let is_direct = leg.to.endpoints.iter().any(|endpoint| has_address(endpoint, destination.ip()));
     if last.at.site.space == Space::Host
         && !is_direct
-        && let Some((_, to)) = leg.case.inventory.published(host, leg.flow.protocol, destination)
+        && let Some((_, to)) = leg.cx.inventory.published(host, leg.flow.protocol, destination)
     {
         destination = to;
     }
@@ -238,13 +232,13 @@ fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
 fn unsent_source(leg: &Leg<'_>) -> Option<IpAddr> {
     let origin = leg.origin?;
     let to = leg.to.site.as_ref()?;
-    let state = leg.round.states.get(origin)?;
+    let state = leg.capture.states.get(origin)?;
     let is_stopped = state.blocks.iter().any(is_enforced_by);
     if origin.space != Space::Host || origin.host != to.host || !is_stopped {
         return None;
     }
 
-    match leg.case.route_to(origin, leg.flow.destination.ip())? {
+    match leg.cx.route_to(origin, leg.flow.destination.ip())? {
         Route::Via { source, .. } => leg.flow.source.or(source),
         _ => leg.flow.source.or(Some(leg.flow.destination.ip())),
     }
@@ -270,11 +264,11 @@ pub(crate) fn identity(endpoint: &EndpointView) -> Identity {
 }
 
 impl Decision<'_> {
-    fn step(&self, case: &Case<'_>) -> Option<Step> {
-        let Self { side, direction, packet, .. } = self;
-        let name = &side.name;
-        let site = side.site.as_ref()?;
-        let place = case.place(site);
+    fn step(&self, cx: &RequestContext<'_>) -> Option<Step> {
+        let Self { end, direction, packet, .. } = self;
+        let name = &end.name;
+        let site = end.site.as_ref()?;
+        let place = cx.place(site);
         let isolating = match &self.verdict {
             Verdict::NotIsolated => return None,
             Verdict::Allowed { policy, rule } => {

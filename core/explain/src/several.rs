@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::destination::Candidate;
 use crate::observation::Route;
 use crate::path::Path;
@@ -18,19 +18,19 @@ const BATCH_SIZE: usize = 32;
 
 /// Returns the report of the address with the worst result, extended with the results of all `candidates`.
 pub(crate) fn test<'a>(
-    case: &Case<'_>,
+    cx: &RequestContext<'_>,
     path: &Path<'_>,
     candidates: Vec<Candidate<'a>>,
     follow: impl Fn(Candidate<'a>) -> Result<Report, Error>,
 ) -> Result<Report, Error> {
     let is_single = candidates.len() == 1;
     let (mut usable, mut unused): (Vec<_>, Vec<_>) =
-        candidates.into_iter().partition(|candidate| is_single || can_use(case, path, candidate.address));
+        candidates.into_iter().partition(|candidate| is_single || can_use(cx, path, candidate.address));
     if usable.is_empty() && !unused.is_empty() {
         usable.push(unused.remove(0));
     }
 
-    let answered = if usable.len() > MAX_FOLLOWED { sample(case, path, &usable) } else { None };
+    let answered = if usable.len() > MAX_FOLLOWED { sample(cx, path, &usable) } else { None };
     if let Some(answered) = &answered {
         usable.sort_by_key(|candidate| candidate.is_intended() && answered.contains(&candidate.address));
     }
@@ -38,7 +38,7 @@ pub(crate) fn test<'a>(
     let mut reports = Vec::new();
     let mut results = Vec::new();
     for candidate in usable {
-        let result = untested(case, &candidate, "No probe could be sent");
+        let result = untested(cx, &candidate, "No probe could be sent");
         // Simulated requests cannot be sampled.
         if reports.len() >= MAX_FOLLOWED && path.source.site.is_some() {
             results.push(sampled(result, path.protocol, answered.as_deref()));
@@ -51,26 +51,26 @@ pub(crate) fn test<'a>(
     }
     for candidate in &unused {
         let reason = format!("{} has no {} route to it", path.source.name, Family::of(candidate.address));
-        results.push(untested(case, candidate, &reason));
+        results.push(untested(cx, candidate, &reason));
     }
 
-    if let Some(report) = browser_fallback(case, &path.destination.name, &reports, &results) {
+    if let Some(report) = browser_fallback(cx, &path.destination.name, &reports, &results) {
         return Ok(Report { addresses: results, ..report });
     }
 
     let worst = reports.into_iter().min_by_key(rank);
     let report = worst.ok_or_else(|| Error::Invalid(format!("{} has no address", path.destination.name)))?;
-    Ok(if is_single { report } else { combine(case, &path.destination.name, report, results) })
+    Ok(if is_single { report } else { combine(cx, &path.destination.name, report, results) })
 }
 
 /// Returns false if applications skip `address` at once, because the source does not use its family to get there.
-fn can_use(case: &Case<'_>, path: &Path<'_>, address: IpAddr) -> bool {
+fn can_use(cx: &RequestContext<'_>, path: &Path<'_>, address: IpAddr) -> bool {
     let source = &path.source;
-    let this = case.this_host();
+    let this = cx.this_host();
     let site = match &source.site {
         Some(site) => site,
         // The host sends the probes that are not simulated.
-        None if case.is_from_lan && case.inventory.owner(address, source).is_none() => &this,
+        None if cx.is_from_lan && cx.inventory.owner(address, source).is_none() => &this,
         None => return true,
     };
     let is_on_link = source.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).any(|own| own.contains(&address));
@@ -79,7 +79,7 @@ fn can_use(case: &Case<'_>, path: &Path<'_>, address: IpAddr) -> bool {
         return true;
     }
 
-    match case.route_to(site, address) {
+    match cx.route_to(site, address) {
         Some(Route::Missing | Route::Rejected(_)) => false,
         Some(Route::Via { source: Some(IpAddr::V6(own)), .. }) => !own.is_unicast_link_local(),
         _ => true,
@@ -87,14 +87,14 @@ fn can_use(case: &Case<'_>, path: &Path<'_>, address: IpAddr) -> bool {
 }
 
 /// Probes all addresses, and returns those that reply. Returns `None` if the source cannot send.
-fn sample(case: &Case<'_>, path: &Path<'_>, candidates: &[Candidate<'_>]) -> Option<Vec<IpAddr>> {
+fn sample(cx: &RequestContext<'_>, path: &Path<'_>, candidates: &[Candidate<'_>]) -> Option<Vec<IpAddr>> {
     let site = path.source.site.as_ref()?;
     let mut answered = Vec::new();
     let mut pending: Vec<IpAddr> = candidates.iter().map(|candidate| candidate.address).collect();
     for _ in 0..SAMPLES {
         for batch in pending.chunks(BATCH_SIZE) {
-            let flows = batch.iter().map(|to| case.flow(path.protocol, path.from, (*to, path.to.port()).into()));
-            let Answer::Outcomes(outcomes) = case.act(site, Action::Sample(flows.collect()))? else { return None };
+            let flows = batch.iter().map(|to| cx.flow(path.protocol, path.from, (*to, path.to.port()).into()));
+            let Answer::Outcomes(outcomes) = cx.act(site, Action::Sample(flows.collect()))? else { return None };
             for (address, outcome) in batch.iter().zip(outcomes) {
                 if outcome == Outcome::Completed {
                     answered.push(*address);
@@ -106,11 +106,11 @@ fn sample(case: &Case<'_>, path: &Path<'_>, candidates: &[Candidate<'_>]) -> Opt
     Some(answered)
 }
 
-fn untested(case: &Case<'_>, candidate: &Candidate<'_>, summary: &str) -> AddressResult {
+fn untested(cx: &RequestContext<'_>, candidate: &Candidate<'_>, summary: &str) -> AddressResult {
     AddressResult {
         address: candidate.address,
-        name: candidate.side.name.clone(),
-        host: candidate.side.site.as_ref().map(|site| case.inventory.host_name(&site.host)),
+        name: candidate.end.name.clone(),
+        host: candidate.end.site.as_ref().map(|site| cx.inventory.host_name(&site.host)),
         verdict: None,
         cause: None,
         summary: summary.to_owned(),
@@ -153,9 +153,14 @@ fn failing_family(results: &[AddressResult]) -> Option<Family> {
 
 /// Returns the report for IPv4, whatever its verdict, if a URL does not connect over IPv6. Browsers try both
 /// (RFC 8305).
-fn browser_fallback(case: &Case<'_>, name: &str, reports: &[Report], results: &[AddressResult]) -> Option<Report> {
+fn browser_fallback(
+    cx: &RequestContext<'_>,
+    name: &str,
+    reports: &[Report],
+    results: &[AddressResult],
+) -> Option<Report> {
     let (ipv6, ipv4): (Vec<_>, Vec<_>) = results.iter().cloned().partition(|result| result.address.is_ipv6());
-    if case.url.is_none() || ipv6.iter().any(|result| result.verdict.is_some_and(|it| it != Verdict::Unreachable)) {
+    if cx.url.is_none() || ipv6.iter().any(|result| result.verdict.is_some_and(|it| it != Verdict::Unreachable)) {
         return None;
     }
 
@@ -168,7 +173,7 @@ fn browser_fallback(case: &Case<'_>, name: &str, reports: &[Report], results: &[
     }
 
     let worst = reports.iter().filter(|report| !is_ipv6(report)).min_by_key(|report| rank(report))?;
-    let mut report = combine(case, name, worst.clone(), ipv4);
+    let mut report = combine(cx, name, worst.clone(), ipv4);
     if matches!(report.verdict, Verdict::Unreachable | Verdict::Unreliable) {
         return Some(report);
     }
@@ -179,7 +184,7 @@ fn browser_fallback(case: &Case<'_>, name: &str, reports: &[Report], results: &[
     Some(report)
 }
 
-fn combine(case: &Case<'_>, name: &str, mut report: Report, mut results: Vec<AddressResult>) -> Report {
+fn combine(cx: &RequestContext<'_>, name: &str, mut report: Report, mut results: Vec<AddressResult>) -> Report {
     let count = |verdict| results.iter().filter(|result| result.verdict == Some(verdict)).count();
     let tested = results.iter().filter(|result| result.verdict.is_some()).count();
     let failed = count(Verdict::Unreachable) + count(Verdict::Unreliable);
@@ -198,6 +203,6 @@ fn combine(case: &Case<'_>, name: &str, mut report: Report, mut results: Vec<Add
     }
 
     results.sort_by_key(|result| result.address);
-    let uninspected = case.uninspected();
+    let uninspected = cx.uninspected();
     Report { addresses: results, partial: !uninspected.is_empty(), uninspected, ..report }
 }

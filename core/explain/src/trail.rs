@@ -7,22 +7,26 @@ use std::net::IpAddr;
 
 use model::MacAddr;
 
-use crate::case::Case;
+use crate::capture::{Hop, Interface, ProbeCapture};
+use crate::context::RequestContext;
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Route, Sighting, Space};
-use crate::round::{Hop, Interface, Round};
 
 /// Limits the search, whose worst case is exponential. Real trails need fewer than a hundred visits.
 const MAX_VISITS: usize = 2000;
 
 /// Returns the trail of the sightings that `select` accepts. It starts in `origin`, or else where the packet enters
 /// the watched namespaces.
-pub(crate) fn follow<'a>(round: &'a Round, origin: Option<&Site>, select: impl Fn(&Sighting) -> bool) -> Vec<Hop<'a>> {
+pub(crate) fn follow<'a>(
+    capture: &'a ProbeCapture,
+    origin: Option<&Site>,
+    select: impl Fn(&Sighting) -> bool,
+) -> Vec<Hop<'a>> {
     // An overlay's bridge floods to containers that have nothing to do with the path.
-    let hops: Vec<Hop<'a>> = round
+    let hops: Vec<Hop<'a>> = capture
         .hops()
         .filter(|hop| select(hop.seen))
-        .filter(|hop| !(matches!(hop.at.site.space, Space::Overlay(_)) && round.is_uplink(hop.at)))
+        .filter(|hop| !(matches!(hop.at.site.space, Space::Overlay(_)) && capture.is_uplink(hop.at)))
         .collect();
 
     let mut best = Vec::new();
@@ -33,28 +37,28 @@ pub(crate) fn follow<'a>(round: &'a Round, origin: Option<&Site>, select: impl F
             None => !hop.seen.outgoing,
         };
         if is_start {
-            extend(round, &hops, &mut vec![index], &mut best, &mut visits);
+            extend(capture, &hops, &mut vec![index], &mut best, &mut visits);
         }
     }
 
     best.into_iter().map(|index| hops[index]).collect()
 }
 
-pub(crate) fn of_class<'a>(round: &'a Round, origin: Option<&Site>, class: Class) -> Vec<Hop<'a>> {
-    follow(round, origin, |seen| seen.class == class)
+pub(crate) fn of_class<'a>(capture: &'a ProbeCapture, origin: Option<&Site>, class: Class) -> Vec<Hop<'a>> {
+    follow(capture, origin, |seen| seen.class == class)
 }
 
-fn extend(round: &Round, hops: &[Hop<'_>], trail: &mut Vec<usize>, best: &mut Vec<usize>, visits: &mut usize) {
+fn extend(capture: &ProbeCapture, hops: &[Hop<'_>], trail: &mut Vec<usize>, best: &mut Vec<usize>, visits: &mut usize) {
     if trail.len() > best.len() || (trail.len() == best.len() && detours(hops, trail) < detours(hops, best)) {
         best.clone_from(trail);
     }
 
     let Some(&last) = trail.last() else { return };
     for next in 0..hops.len() {
-        if *visits < MAX_VISITS && !trail.contains(&next) && can_follow(round, hops[last], hops[next]) {
+        if *visits < MAX_VISITS && !trail.contains(&next) && can_follow(capture, hops[last], hops[next]) {
             *visits += 1;
             trail.push(next);
-            extend(round, hops, trail, best, visits);
+            extend(capture, hops, trail, best, visits);
             trail.pop();
         }
     }
@@ -67,10 +71,10 @@ fn detours(hops: &[Hop<'_>], trail: &[usize]) -> usize {
     pairs.filter(|(from, to)| from.seen.outgoing && !to.seen.outgoing && from.at.site == to.at.site).count()
 }
 
-fn can_follow(round: &Round, from: Hop<'_>, to: Hop<'_>) -> bool {
+fn can_follow(capture: &ProbeCapture, from: Hop<'_>, to: Hop<'_>) -> bool {
     let a = from.at;
     let b = to.at;
-    let is_lower = |upper, lower| round.lower(upper).is_some_and(|found| found.is(lower));
+    let is_lower = |upper, lower| capture.lower(upper).is_some_and(|found| found.is(lower));
     let is_master = |port: Interface<'_>, master| port.master().is_some_and(|found| found.is(master));
     let same_host = a.site.host == b.site.host;
 
@@ -95,7 +99,7 @@ fn can_follow(round: &Round, from: Hop<'_>, to: Hop<'_>) -> bool {
         (true, false) => {
             let are_siblings = a.shares_parent() && b.shares_parent() && same_host && a.link.lower == b.link.lower;
             let loops_back = a.link.kind == "loopback" && a.is(b);
-            is_lower(a, b) || are_siblings || loops_back || (round.is_uplink(a) && round.is_uplink(b))
+            is_lower(a, b) || are_siblings || loops_back || (capture.is_uplink(a) && capture.is_uplink(b))
         }
     }
 }
@@ -114,26 +118,31 @@ pub(crate) struct Handoff<'a> {
 impl<'a> Handoff<'a> {
     /// Returns the decision that a route lookup predicts.
     pub(crate) fn predict(
-        case: &Case<'_>,
-        round: &'a Round,
+        cx: &RequestContext<'_>,
+        capture: &'a ProbeCapture,
         site: &Site,
         flow: Flow,
         input: Option<u32>,
     ) -> Option<Self> {
-        let Route::Via { link, gateway, table, .. } = case.route(site, flow, input)? else { return None };
-        let at = round.interface(site, link)?;
+        let Route::Via { link, gateway, table, .. } = cx.route(site, flow, input)? else { return None };
+        let at = capture.interface(site, link)?;
         Some(Self { at, destination: flow.destination.ip(), gateway, table, mac: None })
     }
 
     /// Returns the decision that a route lookup predicts for a local packet of any protocol.
-    pub(crate) fn toward(case: &Case<'_>, round: &'a Round, site: &Site, address: IpAddr) -> Option<Self> {
-        let Route::Via { link, gateway, table, .. } = case.route_to(site, address)? else { return None };
-        let at = round.interface(site, link)?;
+    pub(crate) fn toward(
+        cx: &RequestContext<'_>,
+        capture: &'a ProbeCapture,
+        site: &Site,
+        address: IpAddr,
+    ) -> Option<Self> {
+        let Route::Via { link, gateway, table, .. } = cx.route_to(site, address)? else { return None };
+        let at = capture.interface(site, link)?;
         Some(Self { at, destination: address, gateway, table, mac: None })
     }
 
     /// Returns whether the destination should be a neighbor, but nothing on the link answers for it.
-    pub(crate) fn is_vacant(&self, case: &Case<'_>) -> bool {
+    pub(crate) fn is_vacant(&self, cx: &RequestContext<'_>) -> bool {
         let Self { at, destination, gateway, .. } = *self;
         if gateway.is_some() || at.link.no_arp {
             return false;
@@ -142,11 +151,16 @@ impl<'a> Handoff<'a> {
             return true;
         }
 
-        case.solicit(at, &[destination]).is_some_and(|owners| owners.is_empty())
+        cx.solicit(at, &[destination]).is_some_and(|owners| owners.is_empty())
     }
 
     /// Returns the decision that led to the hop at `index`, or `None` if the packet was not routed there.
-    pub(crate) fn observed(case: &Case<'_>, round: &'a Round, trail: &[Hop<'a>], index: usize) -> Option<Self> {
+    pub(crate) fn observed(
+        cx: &RequestContext<'_>,
+        capture: &'a ProbeCapture,
+        trail: &[Hop<'a>],
+        index: usize,
+    ) -> Option<Self> {
         let hop = trail.get(index).filter(|hop| hop.seen.outgoing)?;
         let previous = index.checked_sub(1).map(|index| trail[index]);
         let inner_mac = hop.seen.macs.map(|(_, destination)| destination);
@@ -157,15 +171,15 @@ impl<'a> Handoff<'a> {
                     Flow { protocol: crate::Protocol::Udp, source: None, mark: 0, destination: tunnel.destination };
                 (flow, None, tunnel.mac)
             }
-            (None, _) => (flow_of(round, hop.seen, hop.seen), None, inner_mac),
+            (None, _) => (flow_of(capture, hop.seen, hop.seen), None, inner_mac),
             (Some(previous), None) if !previous.seen.outgoing && previous.at.link.port.is_none() => {
-                (flow_of(round, previous.seen, hop.seen), Some(previous.at.link.index), inner_mac)
+                (flow_of(capture, previous.seen, hop.seen), Some(previous.at.link.index), inner_mac)
             }
             _ => return None,
         };
 
         // Firewall marks and NAT can make the real decision differ from the lookup.
-        let predicted = Self::predict(case, round, hop.at.site, flow, input).filter(|found| found.at.is(hop.at))?;
+        let predicted = Self::predict(cx, capture, hop.at.site, flow, input).filter(|found| found.at.is(hop.at))?;
         Some(Self { mac, ..predicted })
     }
 
@@ -175,8 +189,8 @@ impl<'a> Handoff<'a> {
 }
 
 /// Returns the flow for a route lookup. Routing happens after destination NAT and before source NAT.
-pub(crate) fn flow_of(round: &Round, before: &Sighting, after: &Sighting) -> Flow {
+pub(crate) fn flow_of(capture: &ProbeCapture, before: &Sighting, after: &Sighting) -> Flow {
     let source = Some(before.source.ip());
     let mark = before.source.port();
-    Flow { protocol: round.flow.protocol, source, mark, destination: after.destination }
+    Flow { protocol: capture.flow.protocol, source, mark, destination: after.destination }
 }

@@ -2,25 +2,30 @@
 
 use std::net::IpAddr;
 
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::diagnose::failed_host;
-use crate::inventory::Side;
+use crate::inventory::PathEnd;
 use crate::path::{Path, Tested};
 use crate::{Cause, Direction, Party, Protocol, Report, Status, Step, StepKind, Verdict};
 
 /// Builds the report. A success calls the destination `name`.
-pub(crate) fn report(case: &Case<'_>, path: &Path<'_>, name: &str, Tested { mut steps, verified }: Tested) -> Report {
-    let source = party(case, &path.source, path.from);
+pub(crate) fn report(
+    cx: &RequestContext<'_>,
+    path: &Path<'_>,
+    name: &str,
+    Tested { mut steps, verified }: Tested,
+) -> Report {
+    let source = party(cx, &path.source, path.from);
     let resolved = if path.to.ip().is_unspecified() { None } else { Some(path.to.ip()) };
-    let destination = party(case, &path.destination, resolved);
-    let uninspected = case.uninspected();
+    let destination = party(cx, &path.destination, resolved);
+    let uninspected = cx.uninspected();
 
     if let Some(index) = steps.iter().position(|step| step.status == Status::Failed) {
         steps.truncate(index + 1);
-        if let Some(runtime) = case.unknown_runtime() {
+        if let Some(runtime) = cx.unknown_runtime() {
             steps[index] = runtime.qualify(steps[index].clone());
         }
-    } else if let Some(step) = failed_host(case, &path.source) {
+    } else if let Some(step) = failed_host(cx, &path.source) {
         steps = vec![step];
     } else if !verified && !steps.iter().any(is_open) {
         let summary = format!("No probe could be sent from {}", source.name);
@@ -33,7 +38,7 @@ pub(crate) fn report(case: &Case<'_>, path: &Path<'_>, name: &str, Tested { mut 
         steps.iter().find(|step| step.status == Status::Failed).or(steps.iter().rfind(|step| is_open(step))).cloned();
     let (verdict, summary) = match &deciding {
         Some(step) => verdict_of(step, &steps),
-        None => (Verdict::Reachable, proven(case, path, name, &steps)),
+        None => (Verdict::Reachable, proven(cx, path, name, &steps)),
     };
 
     if verdict == Verdict::Unreachable && !steps.iter().any(|step| has_reached(step, &destination)) {
@@ -61,11 +66,11 @@ pub(crate) fn report(case: &Case<'_>, path: &Path<'_>, name: &str, Tested { mut 
 }
 
 /// States what a successful test of `path` has shown, and what may still make an application fail.
-fn proven(case: &Case<'_>, path: &Path<'_>, to: &str, steps: &[Step]) -> String {
-    let from = if case.is_from_lan { "A device on the LAN" } else { &path.source.name };
+fn proven(cx: &RequestContext<'_>, path: &Path<'_>, to: &str, steps: &[Step]) -> String {
+    let from = if cx.is_from_lan { "A device on the LAN" } else { &path.source.name };
     let port = path.to.port();
     let mut summary = match path.protocol {
-        Protocol::Tcp => match &case.url {
+        Protocol::Tcp => match &cx.url {
             Some(url) => format!("{from} can connect to {url}"),
             None => format!("{from} can open a TCP connection to port {port} of {to}"),
         },
@@ -88,12 +93,12 @@ fn proven(case: &Case<'_>, path: &Path<'_>, to: &str, steps: &[Step]) -> String 
     summary
 }
 
-fn party(case: &Case<'_>, side: &Side<'_>, address: Option<IpAddr>) -> Party {
-    let place = match &side.site {
-        Some(site) => case.inventory.place(site, |endpoint| side.endpoint().is_some_and(|own| own.id == endpoint.id)),
-        None => side.runtime.as_ref().map(|found| found.place(case)).unwrap_or_default(),
+fn party(cx: &RequestContext<'_>, end: &PathEnd<'_>, address: Option<IpAddr>) -> Party {
+    let place = match &end.site {
+        Some(site) => cx.inventory.place(site, |endpoint| end.endpoint().is_some_and(|own| own.id == endpoint.id)),
+        None => end.runtime.as_ref().map(|found| found.place(cx)).unwrap_or_default(),
     };
-    Party { name: side.name.clone(), address, place }
+    Party { name: end.name.clone(), address, place }
 }
 
 /// Returns whether `step` leaves the verdict open.

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use model::web::WebPort;
 
 use crate::browser::{Reception, Visit};
-use crate::case::Case;
-use crate::inventory::{Side, Site};
+use crate::context::RequestContext;
+use crate::inventory::{PathEnd, Site};
 use crate::path::Path;
 use crate::query::WebResponse;
 use crate::url::Url;
@@ -16,37 +16,37 @@ const ONLY_ROOT: &str = "The request was for /, not for the URL's path";
 
 /// Returns the step for the server's response. In place of a device on the LAN, a container there asks itself, because
 /// its host may be unable to.
-pub(crate) fn test(case: &Case<'_>, path: &Path<'_>, url: &Url) -> Step {
-    let side = &path.destination;
-    let itself = side.site.as_ref().filter(|_| lan::endpoint_at(case, side, path.to.ip()).is_some());
-    let sender = path.source.site.as_ref().or(itself).cloned().unwrap_or_else(|| case.this_host());
-    ask(case, side, (&sender, path.to), case.inventory.socket_behind(side, path.protocol, path.to).port(), url)
+pub(crate) fn test(cx: &RequestContext<'_>, path: &Path<'_>, url: &Url) -> Step {
+    let end = &path.destination;
+    let itself = end.site.as_ref().filter(|_| lan::endpoint_at(cx, end, path.to.ip()).is_some());
+    let sender = path.source.site.as_ref().or(itself).cloned().unwrap_or_else(|| cx.this_host());
+    ask(cx, end, (&sender, path.to), cx.inventory.socket_behind(end, path.protocol, path.to).port(), url)
 }
 
-/// Sends a request for `url` from a namespace to a socket, which leads to `port` of `side`.
+/// Sends a request for `url` from a namespace to a socket, which leads to `port` of `end`.
 pub(crate) fn ask(
-    case: &Case<'_>,
-    side: &Side<'_>,
+    cx: &RequestContext<'_>,
+    end: &PathEnd<'_>,
     (sender, server): (&Site, SocketAddr),
     port: u16,
     url: &Url,
 ) -> Step {
-    let name = &side.name;
-    let place = side.site.as_ref().map(|site| case.place(site)).unwrap_or_default();
+    let name = &end.name;
+    let place = end.site.as_ref().map(|site| cx.place(site)).unwrap_or_default();
     let works = |summary: String| Step::ok(StepKind::Process, place.clone(), summary);
     let fail = |cause, problem: &str| {
         Step::failed(StepKind::Process, cause, place.clone(), format!("The server on port {port} of {name} {problem}"))
     };
 
     let visit = Visit { url: url.clone(), server };
-    let mut step = match visit.run(|action| case.act(sender, action)) {
+    let mut step = match visit.run(|action| cx.act(sender, action)) {
         None => fail(Cause::NotInspected, "could not be asked for its page").with_status(Status::Unknown),
         Some(Reception::Page(status)) => {
             let caveat = if url.is_https() { " (its certificate is not checked)" } else { "" };
             works(format!("{name} responds with HTTP status {status}{caveat}"))
                 .notes(url.has_path.then(|| ONLY_ROOT.to_owned()))
         }
-        Some(Reception::Redirect(next)) => redirected(case, url, &next, works(format!("{url} redirects to {next}"))),
+        Some(Reception::Redirect(next)) => redirected(cx, url, &next, works(format!("{url} redirects to {next}"))),
         Some(Reception::RedirectToLoopback(next)) => fail(Cause::HttpRedirect, &format!("redirects to {next}"))
             .note("On another device, that address is the device itself")
             .with_fix(format!("Set the application's base URL to {url}, and restart it")),
@@ -57,25 +57,25 @@ pub(crate) fn ask(
         }
         Some(Reception::OtherScheme) => {
             let problem = if url.is_https() { "speaks HTTP, not HTTPS" } else { "speaks HTTPS, not HTTP" };
-            fail(Cause::WrongProtocol, problem).with_fix(other_scheme(side, url, port))
+            fail(Cause::WrongProtocol, problem).with_fix(other_scheme(end, url, port))
         }
         Some(Reception::Failure(response)) => {
-            let is_exposed = side.endpoint().is_some_and(|endpoint| endpoint.exposed.is_some());
-            let step = failure(case, side, url, &response, fail(Cause::HttpError, &response.describe()));
+            let is_exposed = end.endpoint().is_some_and(|endpoint| endpoint.exposed.is_some());
+            let step = failure(cx, end, url, &response, fail(Cause::HttpError, &response.describe()));
             let is_compared = is_exposed && response.is_conclusive();
             step.notes(is_compared.then(|| format!("Its old URL, {}, has no page either", visit.by_address())))
         }
     };
 
     if step.cause.is_some() && step.fix.is_none() {
-        let logs = containers::details(case, side).map(|found| found.read_logs(case));
+        let logs = containers::details(cx, end).map(|found| found.read_logs(cx));
         step = step.with_fix(logs.unwrap_or_else(|| format!("Find out why in the log of {name}")));
     }
     step.with_direction(Direction::Reply)
 }
 
 /// Completes the failed `step` for a `response` that is no page.
-fn failure(case: &Case<'_>, side: &Side<'_>, url: &Url, response: &WebResponse, step: Step) -> Step {
+fn failure(cx: &RequestContext<'_>, end: &PathEnd<'_>, url: &Url, response: &WebResponse, step: Step) -> Step {
     let with_cause = |cause| Step { cause: Some(cause), ..step.clone() };
     match response {
         WebResponse::Http { status, .. } => error_status(url, *status, step),
@@ -93,7 +93,7 @@ fn failure(case: &Case<'_>, side: &Side<'_>, url: &Url, response: &WebResponse, 
         }
         WebResponse::Closed => with_cause(Cause::NoReply),
         WebResponse::Silent => {
-            let restart = containers::details(case, side).map(|found| found.run(case, "restart"));
+            let restart = containers::details(cx, end).map(|found| found.run(cx, "restart"));
             let fix = restart.map(|restart| format!("If this persists, the program hangs. {restart}"));
             Step { status: Status::Unknown, fix, ..with_cause(Cause::NoReply) }
         }
@@ -112,10 +112,10 @@ fn error_status(url: &Url, status: u16, step: Step) -> Step {
 }
 
 /// Returns the fix for a server on `port` that has the other scheme than `url`.
-fn other_scheme(side: &Side<'_>, url: &Url, port: u16) -> String {
+fn other_scheme(end: &PathEnd<'_>, url: &Url, port: u16) -> String {
     let other = Url { port, ..url.with_other_scheme() };
-    let name = &side.name;
-    match side.endpoint().filter(|endpoint| endpoint.web_port == Some(WebPort { port, scheme: url.scheme })) {
+    let name = &end.name;
+    match end.endpoint().filter(|endpoint| endpoint.web_port == Some(WebPort { port, scheme: url.scheme })) {
         Some(endpoint) if endpoint.exposed.is_some() && remedy::is_plain(name) => {
             format!("Open {other} instead. To correct its URL, run `trunkline expose {name} --scheme {}`", other.scheme)
         }
@@ -125,7 +125,7 @@ fn other_scheme(side: &Side<'_>, url: &Url, port: u16) -> String {
 
 /// Completes the `step` for a redirect, and has it followed if it stays on the host. A container must not choose what
 /// else is probed.
-fn redirected(case: &Case<'_>, url: &Url, next: &Url, step: Step) -> Step {
+fn redirected(cx: &RequestContext<'_>, url: &Url, next: &Url, step: Step) -> Step {
     if next.host != url.host {
         let fix =
             format!("Set the application's base URL to {url}, or test the other with `trunkline explain '{next}'`");
@@ -134,6 +134,6 @@ fn redirected(case: &Case<'_>, url: &Url, next: &Url, step: Step) -> Step {
 
     let fix = "If the browser rejects the certificate, trust its authority, or turn off the redirect";
     let step = if next.is_https() { step.warn(Cause::HttpRedirect).with_fix(fix) } else { step };
-    case.redirect.replace(Some((Url { has_path: url.has_path, ..next.clone() }, step.clone())));
+    cx.redirect.replace(Some((Url { has_path: url.has_path, ..next.clone() }, step.clone())));
     step
 }

@@ -19,7 +19,7 @@ const CLOSING_TIME: Duration = Duration::from_secs(5);
 
 /// Everything on which the endpoints depend.
 #[derive(Debug, Clone)]
-pub struct Situation {
+pub struct HostSnapshot {
     /// The user's choices.
     pub choices: Choices,
     /// The network.
@@ -50,12 +50,12 @@ pub enum Change {
 }
 
 /// Returns the changes that the endpoints need, by service.
-pub fn changes(situation: &Situation) -> BTreeMap<String, Change> {
-    let Situation { choices, lan, services, endpoints, .. } = situation;
+pub fn changes(snapshot: &HostSnapshot) -> BTreeMap<String, Change> {
+    let HostSnapshot { choices, lan, services, endpoints, .. } = snapshot;
     let mut wanted: Vec<Target> = named_ports(services, choices, lan).into_iter().map(|port| port.target).collect();
     let running = services.iter().filter(|it| it.decision == Decision::Expose && it.pid.is_some());
-    for service in running.filter(|service| !situation.unread.contains(&service.container.id)) {
-        if situation.representative(&service.container.key()) == Some(service) {
+    for service in running.filter(|service| !snapshot.unread.contains(&service.container.id)) {
+        if snapshot.representative(&service.container.key()) == Some(service) {
             wanted.push(Target::of_service(service));
         }
     }
@@ -64,7 +64,7 @@ pub fn changes(situation: &Situation) -> BTreeMap<String, Change> {
     let mut existing = Vec::new();
     for endpoint in endpoints {
         let Some(current) = Target::of_endpoint(endpoint) else { continue };
-        if let Some(change) = situation.change_of(endpoint, &current, &wanted) {
+        if let Some(change) = snapshot.change_of(endpoint, &current, &wanted) {
             changes.insert(current.exposed.service.clone(), change);
         }
         existing.push(current);
@@ -73,9 +73,9 @@ pub fn changes(situation: &Situation) -> BTreeMap<String, Change> {
     for target in wanted {
         let key = target.exposed.service.clone();
         // A namesake has the lease that this container is about to inherit.
-        let exists = existing
-            .iter()
-            .any(|it| it.exposed.service == key || is_same_container(it, &target) || is_namesake(it, &target));
+        let exists = existing.iter().any(|it| {
+            it.exposed.service == key || is_same_container(it, &target) || has_same_container_name(it, &target)
+        });
         if !exists && choices.may_take_address(&key) {
             changes.insert(key, Change::Attach(target));
         }
@@ -87,11 +87,11 @@ fn is_same_container(a: &Target, b: &Target) -> bool {
     a.container.id.is_some() && a.container.id == b.container.id
 }
 
-fn is_namesake(a: &Target, b: &Target) -> bool {
+fn has_same_container_name(a: &Target, b: &Target) -> bool {
     a.exposed.runtime == b.exposed.runtime && a.name() == b.name()
 }
 
-impl Situation {
+impl HostSnapshot {
     /// Returns the endpoint of the service `key`.
     pub fn endpoint(&self, key: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.exposed.as_ref().is_some_and(|it| it.service == key))
@@ -154,23 +154,23 @@ impl Situation {
     fn while_waiting(&self, endpoint: &Endpoint, current: &Target, wanted: &[Target]) -> Option<Target> {
         let key = &current.exposed.service;
         let idle = self.idle.get(&endpoint.id).copied().unwrap_or_default();
-        let is_lasting = key.contains('/') || self.choices.chosen.contains_key(key);
+        let is_long_lived = key.contains('/') || self.choices.chosen.contains_key(key);
 
         let mut target = match self.representative(key) {
             Some(service) if self.unread.contains(&service.container.id) => current.clone(),
             Some(Service { pid: Some(_), .. } | Service { decision: Decision::Skip(Skip::OnLan(_)), .. }) => {
                 return None;
             }
-            Some(_) if !is_lasting && idle >= UPDATE_TIME => return None,
+            Some(_) if !is_long_lived && idle >= UPDATE_TIME => return None,
             // Compose gives a replacement a temporary name until it starts.
             Some(service) if service.decision == Decision::Expose => {
                 Target { container: current.container.clone(), ..Target::of_service(service) }
             }
-            None if idle >= if is_lasting { UPDATE_TIME } else { REPLACEMENT_TIME } => return None,
+            None if idle >= if is_long_lived { UPDATE_TIME } else { REPLACEMENT_TIME } => return None,
             _ if self.is_idle(endpoint) && self.has_successor(current, wanted) => return None,
             _ => current.clone(),
         };
-        target.exposed.forwards.retain(|forward| !self.is_taken(forward, key, idle));
+        target.exposed.forwards.retain(|forward| !self.is_host_port_reused(forward, key, idle));
         Some(target)
     }
 
@@ -180,11 +180,11 @@ impl Situation {
             self.lan.names.contains(name.as_str()) || wanted.iter().any(|other| other.aliases.contains(name))
         };
         current.aliases.iter().chain(&current.container.name).any(is_wanted)
-            || wanted.iter().any(|other| is_namesake(other, current) || is_same_container(other, current))
+            || wanted.iter().any(|other| has_same_container_name(other, current) || is_same_container(other, current))
     }
 
     /// Returns whether something else has the host's port of the service `key`, which has not run for the time `idle`.
-    fn is_taken(&self, forward: &Forward, key: &str, idle: Duration) -> bool {
+    fn is_host_port_reused(&self, forward: &Forward, key: &str, idle: Duration) -> bool {
         let ports = forward.on_host();
         let owner = self.choices.sidecars.get(key).map(|share| &share.owner);
         for other in self.services.iter().filter(|it| it.pid.is_some() && it.container.key() != key) {

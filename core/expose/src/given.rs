@@ -148,7 +148,7 @@ impl Choices {
 
         let settings = self.settings_of(&service.container).unwrap_or_default();
         // A name is recorded before it is probed, so another machine may turn out to have had it all along.
-        let was_its_own = !self.is_taken(&service.container.key(), &given.name);
+        let was_its_own = !self.has_name_conflict(&service.container.key(), &given.name);
         if was_its_own && !service.names.contains(&given.name) && settings.name.as_ref() != service.names.first() {
             return true;
         }
@@ -184,8 +184,8 @@ impl Choices {
 fn is_given_up(given: &GivenUrl, service: &Service, services: &[Service]) -> bool {
     let container = &service.container;
     let has_sidecars = services.iter().any(|other| other.behind.as_ref() == Some(&container.name));
-    let is_stand_in = has_sidecars && !given.is_among(&service.published) && !container.declares(given.web);
-    is_stand_in || (service.is_left_out && !container.has_image_opted_out())
+    let is_placeholder = has_sidecars && !given.is_among(&service.published) && !container.declares(given.web);
+    is_placeholder || (service.is_left_out && !container.has_image_opted_out())
 }
 
 /// Returns the container's program. Compose calls the images that it builds `PROJECT-SERVICE`.

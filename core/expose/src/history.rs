@@ -33,7 +33,7 @@ impl Choices {
         self.history.get(key).is_some_and(|history| history.held.contains(name))
     }
 
-    pub(crate) fn is_taken(&self, key: &str, name: &str) -> bool {
+    pub(crate) fn has_name_conflict(&self, key: &str, name: &str) -> bool {
         self.history.get(key).is_some_and(|history| history.taken.contains_key(name))
     }
 
@@ -88,7 +88,7 @@ impl Choices {
         // Two hosts can have the same name.
         let numbered = (2_u32..).map(|number| format!("{with_host}-{number}"));
         let mut candidates = [name.to_owned(), with_host.clone()].into_iter().chain(numbered);
-        candidates.find(|candidate| !self.is_taken(key, candidate)).unwrap_or_default()
+        candidates.find(|candidate| !self.has_name_conflict(key, candidate)).unwrap_or_default()
     }
 
     /// Returns the name that the service `key` would have in place of `name`, if another machine had not had it.

@@ -90,7 +90,7 @@ pub(crate) fn of_container(
 pub fn named_ports(services: &[Service], choices: &Choices, lan: &Lan) -> Vec<NamedPort> {
     let mut named = Vec::new();
     for (name, &web) in &choices.ports {
-        let refused_by = lasting_refusal(name, web, services, choices, lan);
+        let refused_by = current_or_recorded_refusal(name, web, services, choices, lan);
         let mut target = Target::of_host_port(name, &choices.available_name(&key(name), name, lan), web);
         if refused_by.is_some() {
             target.exposed.forwards.clear();
@@ -105,7 +105,7 @@ impl Choices {
     pub(crate) fn remember_refusals(&mut self, services: &[Service], lan: &Lan) {
         let mut refused = BTreeMap::new();
         for (name, &web) in &self.ports {
-            if let Some(container) = lasting_refusal(name, web, services, self, lan) {
+            if let Some(container) = current_or_recorded_refusal(name, web, services, self, lan) {
                 refused.insert(name.clone(), container);
             }
         }
@@ -115,7 +115,13 @@ impl Choices {
 
 /// Returns the container that keeps the port `name` closed. Its absence proves nothing, because it may be restarting,
 /// or its runtime may be slow. Only another service on that port does.
-fn lasting_refusal(name: &str, web: WebPort, services: &[Service], choices: &Choices, lan: &Lan) -> Option<String> {
+fn current_or_recorded_refusal(
+    name: &str,
+    web: WebPort,
+    services: &[Service],
+    choices: &Choices,
+    lan: &Lan,
+) -> Option<String> {
     if is_permitted(web, services) {
         return None;
     }

@@ -49,7 +49,7 @@ mod sidecars;
 mod target;
 pub mod view;
 
-pub use changes::{Change, Situation, changes};
+pub use changes::{Change, HostSnapshot, changes};
 pub use choices::{Choices, DEFAULT_NETWORK, SidecarPorts};
 pub use container::{Container, Namespace};
 pub use given::GivenUrl;

@@ -20,15 +20,15 @@ const FOLDER_WORDS: [&str; 10] =
 /// Names all `services` that have an endpoint or could get one.
 pub(crate) fn assign(services: &mut [Service], choices: &Choices, lan: &Lan) {
     let mut eligible: Vec<&Service> = services.iter().filter(|it| !matches!(it.decision, Decision::Skip(_))).collect();
-    eligible.sort_by_cached_key(|it| (precedence(it), !is_namesake(&it.container), it.container.key()));
+    eligible.sort_by_cached_key(|it| (precedence(it), !is_named_after_project(&it.container), it.container.key()));
 
-    let mut book = Book { names: BTreeMap::new(), eligible: &eligible, choices, lan };
-    book.restore();
+    let mut assignments = NameAssignments { names: BTreeMap::new(), eligible: &eligible, choices, lan };
+    assignments.restore();
     for equals in eligible.chunk_by(|a, b| precedence(a) == precedence(b)) {
-        book.add(equals);
+        assignments.add(equals);
     }
 
-    let names: Vec<Vec<String>> = services.iter().map(|service| book.names_of(&service.container)).collect();
+    let names: Vec<Vec<String>> = services.iter().map(|service| assignments.names_of(&service.container)).collect();
     for (service, names) in services.iter_mut().zip(names) {
         service.names = names;
     }
@@ -40,7 +40,7 @@ fn precedence(service: &Service) -> (bool, bool) {
 }
 
 /// The names that have been given out so far.
-struct Book<'a> {
+struct NameAssignments<'a> {
     /// The name of each service, by its key. Replicas share both.
     names: BTreeMap<String, String>,
     eligible: &'a [&'a Service],
@@ -48,7 +48,7 @@ struct Book<'a> {
     lan: &'a Lan,
 }
 
-impl Book<'_> {
+impl NameAssignments<'_> {
     /// Gives out the names that flags set, and those of the services that have had one.
     fn restore(&mut self) {
         let Self { eligible, choices, .. } = *self;
@@ -136,7 +136,7 @@ impl Book<'_> {
         let mut names = vec![name.clone()];
         if let Some((_, service)) = container.service() {
             let full = hostname(service, MAX_NAME_BYTES);
-            let is_others = self.choices.is_taken(&key, &full) || self.is_held_for_project(&full, &key);
+            let is_others = self.choices.has_name_conflict(&key, &full) || self.is_held_for_project(&full, &key);
             if without(&full, &ROLES) == *name && self.is_free(&full) && !is_others {
                 names.push(full);
             }
@@ -163,7 +163,7 @@ fn guesses(container: &Container, all: &[&Service]) -> Vec<String> {
     let has_chosen_name = !own_name.starts_with(&qualified);
 
     let mut names = Vec::new();
-    if is_namesake(container) {
+    if is_named_after_project(container) {
         names.push(hostname(service, MAX_NAME_BYTES));
     } else if is_main && !specific.is_empty() {
         names.push(specific.clone());
@@ -186,7 +186,7 @@ fn guesses(container: &Container, all: &[&Service]) -> Vec<String> {
 /// Ranks a service that can stand for its whole project. The least one does.
 fn main_rank(container: &Container) -> Option<usize> {
     let (project, service) = container.service()?;
-    if is_namesake(container) {
+    if is_named_after_project(container) {
         return Some(0);
     }
 
@@ -201,7 +201,7 @@ fn main_rank(container: &Container) -> Option<usize> {
 }
 
 /// Returns whether the service has the name of its project.
-fn is_namesake(container: &Container) -> bool {
+fn is_named_after_project(container: &Container) -> bool {
     container.service().is_some_and(|(project, service)| without(project, &[]) == without(service, &[]))
 }
 

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use model::web::Scheme;
 use model::{HostId, PortProtocol, Runtime};
 
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::diagnose::Leg;
-use crate::inventory::{Side, Site};
+use crate::inventory::{PathEnd, Site};
 use crate::observation::Space;
 use crate::query::{Answer, Query};
 use crate::runtime::{Container, NetworkMode, RunState, Selector};
@@ -31,13 +31,13 @@ pub(crate) struct Found {
 }
 
 /// Asks the runtimes of `host`. Running containers come first.
-pub(crate) fn on_host(case: &Case<'_>, host: &HostId, selector: Selector) -> Vec<Found> {
-    parse(case, host, case.ask(host, &Query::Containers(selector)))
+pub(crate) fn on_host(cx: &RequestContext<'_>, host: &HostId, selector: Selector) -> Vec<Found> {
+    parse(cx, host, cx.ask(host, &Query::Containers(selector)))
 }
 
-fn parse(case: &Case<'_>, host: &HostId, answer: Option<Answer>) -> Vec<Found> {
+fn parse(cx: &RequestContext<'_>, host: &HostId, answer: Option<Answer>) -> Vec<Found> {
     if let Some(Answer::RuntimeSilent(silence)) = answer {
-        case.record_silence(host, silence);
+        cx.record_silence(host, silence);
     }
 
     let Some(Answer::Containers(mut containers)) = answer else { return Vec::new() };
@@ -47,21 +47,21 @@ fn parse(case: &Case<'_>, host: &HostId, answer: Option<Answer>) -> Vec<Found> {
 }
 
 /// Returns the containers with `name` on the first host that has any, starting with `first`.
-pub(crate) fn search(case: &Case<'_>, first: &HostId, name: &str) -> Vec<Found> {
+pub(crate) fn search(cx: &RequestContext<'_>, first: &HostId, name: &str) -> Vec<Found> {
     let selector = Selector::Name(name.to_owned());
-    let found = on_host(case, first, selector.clone());
+    let found = on_host(cx, first, selector.clone());
     // A name with dots is far more likely to be a domain, for which asking every host would only add a delay.
     if !found.is_empty() || name.contains('.') {
         return found;
     }
 
-    let inventory = case.inventory;
+    let inventory = cx.inventory;
     let query = Query::Containers(selector);
     let hosts = inventory.hosts.iter().map(|(id, ..)| id);
-    let others = hosts.filter(|id| *id != first && !inventory.failed_hosts.contains(id) && case.is_inspected(id));
+    let others = hosts.filter(|id| *id != first && !inventory.failed_hosts.contains(id) && cx.is_inspected(id));
     for host in others.take(MAX_SEARCHED_HOSTS) {
         // This host is not on the path, so its silence does not make the report partial.
-        let found = parse(case, host, case.observer.ask(host, &query).ok());
+        let found = parse(cx, host, cx.observer.ask(host, &query).ok());
         if !found.is_empty() {
             return found;
         }
@@ -70,45 +70,45 @@ pub(crate) fn search(case: &Case<'_>, first: &HostId, name: &str) -> Vec<Found> 
 }
 
 /// Returns the running container on `host` that has `address` on any of its interfaces.
-pub(crate) fn locate<'a>(case: &Case<'a>, host: &HostId, address: IpAddr) -> Option<Side<'a>> {
-    if let Answer::Owner(Some(Space::Container(id))) = case.ask(host, &Query::Locate(address))? {
-        let endpoint = case.inventory.endpoints().find(|endpoint| endpoint.id == id)?;
-        return Some(case.inventory.unpinned_container(endpoint));
+pub(crate) fn locate<'a>(cx: &RequestContext<'a>, host: &HostId, address: IpAddr) -> Option<PathEnd<'a>> {
+    if let Answer::Owner(Some(Space::Container(id))) = cx.ask(host, &Query::Locate(address))? {
+        let endpoint = cx.inventory.endpoints().find(|endpoint| endpoint.id == id)?;
+        return Some(cx.inventory.unpinned_container(endpoint));
     }
 
-    let found = on_host(case, host, Selector::Address(address));
-    found.iter().find(|found| found.container.addresses.contains(&address)).map(|found| found.side(case))
+    let found = on_host(cx, host, Selector::Address(address));
+    found.iter().find(|found| found.container.addresses.contains(&address)).map(|found| found.end(cx))
 }
 
-/// Returns what the runtime now knows about `side`, if that is a container of Docker or Podman.
-pub(crate) fn details(case: &Case<'_>, side: &Side<'_>) -> Option<Found> {
-    if let Some(Found { host, container }) = &side.runtime {
-        return on_host(case, host, Selector::Id(container.runtime, container.name.clone())).pop();
+/// Returns what the runtime now knows about `end`, if that is a container of Docker or Podman.
+pub(crate) fn details(cx: &RequestContext<'_>, end: &PathEnd<'_>) -> Option<Found> {
+    if let Some(Found { host, container }) = &end.runtime {
+        return on_host(cx, host, Selector::Id(container.runtime, container.name.clone())).pop();
     }
 
-    let endpoint = side.endpoint()?;
+    let endpoint = end.endpoint()?;
     let runtime = endpoint.runtime()?;
     let id = endpoint.container.id.as_ref()?;
     if runtime == Runtime::Cni || endpoint.container.rootless {
         return None;
     }
-    on_host(case, &endpoint.host, Selector::Id(runtime, id.to_string())).pop()
+    on_host(cx, &endpoint.host, Selector::Id(runtime, id.to_string())).pop()
 }
 
-/// Reports that `side` has stopped or restarted since it was found, as a container in a crash loop does.
-pub(crate) fn gone(case: &Case<'_>, side: &Side<'_>, symptom: &Step) -> Option<Step> {
-    let found = details(case, side)?;
-    if let Some(step) = found.stopped(case) {
+/// Reports that `end` has stopped or restarted since it was found, as a container in a crash loop does.
+pub(crate) fn gone(cx: &RequestContext<'_>, end: &PathEnd<'_>, symptom: &Step) -> Option<Step> {
+    let found = details(cx, end)?;
+    if let Some(step) = found.stopped(cx) {
         return Some(step);
     }
 
     let restarts = found.container.restarts;
-    if restarts == 0 || symptom.cause != Some(Cause::InterfaceMissing) || found.side(case).site == side.site {
+    if restarts == 0 || symptom.cause != Some(Cause::InterfaceMissing) || found.end(cx).site == end.site {
         return None;
     }
-    let summary = format!("{} restarted during the test, and its restart count is {restarts}", side.name);
-    let step = Step::failed(StepKind::Process, Cause::ContainerStopped, found.place(case), summary);
-    Some(step.with_fix(found.read_logs(case)))
+    let summary = format!("{} restarted during the test, and its restart count is {restarts}", end.name);
+    let step = Step::failed(StepKind::Process, Cause::ContainerStopped, found.place(cx), summary);
+    Some(step.with_fix(found.read_logs(cx)))
 }
 
 /// Replaces `symptom` if it says that nothing has the destination address, which belongs to a stopped container.
@@ -119,8 +119,8 @@ pub(crate) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {
         return symptom;
     }
 
-    let found = on_host(leg.case, &origin.host, Selector::Address(leg.flow.destination.ip()));
-    match found.first().and_then(|found| found.stopped(leg.case)) {
+    let found = on_host(leg.cx, &origin.host, Selector::Address(leg.flow.destination.ip()));
+    match found.first().and_then(|found| found.stopped(leg.cx)) {
         Some(step) => step.note(symptom.summary),
         None => symptom,
     }
@@ -132,71 +132,71 @@ impl Found {
     }
 
     /// Returns the container as one end of a path. It may share its namespace with the host or with an endpoint.
-    pub(crate) fn side<'a>(&self, case: &Case<'a>) -> Side<'a> {
-        let inventory = case.inventory;
+    pub(crate) fn end<'a>(&self, cx: &RequestContext<'a>) -> PathEnd<'a> {
+        let inventory = cx.inventory;
         let space = self.container.space.clone();
         let endpoint = inventory
             .endpoints()
             .find(|endpoint| endpoint.host == self.host && space == Some(Space::Container(endpoint.id.clone())));
-        let side = match endpoint {
+        let end = match endpoint {
             Some(endpoint) => inventory.unpinned_container(endpoint),
-            None => Side { site: space.map(|space| Site { host: self.host.clone(), space }), ..Side::default() },
+            None => PathEnd { site: space.map(|space| Site { host: self.host.clone(), space }), ..PathEnd::default() },
         };
-        Side { name: self.container.name.clone(), runtime: Some(self.clone()), ..side }
+        PathEnd { name: self.container.name.clone(), runtime: Some(self.clone()), ..end }
     }
 
-    pub(crate) fn place(&self, case: &Case<'_>) -> Place {
-        Place { container: Some(self.container.name.clone()), ..case.place(&Site::host(&self.host)) }
+    pub(crate) fn place(&self, cx: &RequestContext<'_>) -> Place {
+        Place { container: Some(self.container.name.clone()), ..cx.place(&Site::host(&self.host)) }
     }
 
     /// Returns the instruction to run a command of the runtime, such as `start`, for this container.
-    pub(crate) fn run(&self, case: &Case<'_>, command: &str) -> String {
+    pub(crate) fn run(&self, cx: &RequestContext<'_>, command: &str) -> String {
         let Container { runtime, name, .. } = &self.container;
-        case.run_in(&Site::host(&self.host), "", &format!("{runtime} {command} {name}"))
+        cx.run_in(&Site::host(&self.host), "", &format!("{runtime} {command} {name}"))
     }
 
-    pub(crate) fn read_logs(&self, case: &Case<'_>) -> String {
-        format!("Find out why in its log. {}", self.run(case, "logs --tail 20"))
+    pub(crate) fn read_logs(&self, cx: &RequestContext<'_>) -> String {
+        format!("Find out why in its log. {}", self.run(cx, "logs --tail 20"))
     }
 
     /// Reports a container that is not running or has no network.
-    pub(crate) fn obstacle(&self, case: &Case<'_>) -> Option<Step> {
-        self.stopped(case).or_else(|| self.disconnected(case))
+    pub(crate) fn obstacle(&self, cx: &RequestContext<'_>) -> Option<Step> {
+        self.stopped(cx).or_else(|| self.disconnected(cx))
     }
 
-    pub(crate) fn stopped(&self, case: &Case<'_>) -> Option<Step> {
+    pub(crate) fn stopped(&self, cx: &RequestContext<'_>) -> Option<Step> {
         let name = &self.container.name;
         let fail = |state: &str| {
-            Step::failed(StepKind::Process, Cause::ContainerStopped, self.place(case), format!("{name} {state}"))
+            Step::failed(StepKind::Process, Cause::ContainerStopped, self.place(cx), format!("{name} {state}"))
         };
 
-        let start = self.run(case, "start");
+        let start = self.run(cx, "start");
         Some(match &self.container.state {
             RunState::Running => return None,
             RunState::Created => fail("was created, but never started").with_fix(start),
             RunState::Exited(code) if STOP_CODES.contains(code) => {
                 fail(&format!("is stopped (exit code {code})")).with_fix(start)
             }
-            RunState::Exited(code) => fail(&format!("has exited with code {code}")).with_fix(self.read_logs(case)),
+            RunState::Exited(code) => fail(&format!("has exited with code {code}")).with_fix(self.read_logs(cx)),
             RunState::Restarting(code) => {
-                fail(&format!("keeps restarting, and last exited with code {code}")).with_fix(self.read_logs(case))
+                fail(&format!("keeps restarting, and last exited with code {code}")).with_fix(self.read_logs(cx))
             }
             RunState::OutOfMemory => {
                 fail("was killed because it ran out of memory").with_fix("Raise its memory limit, and start it again")
             }
-            RunState::FailedToStart(error) => match self.port_collision(case) {
+            RunState::FailedToStart(error) => match self.port_collision(cx) {
                 Some((port, other)) => fail(&format!("failed to start, and {other} publishes its port {port}"))
                     .note(error)
-                    .with_fix(self.avoid_collision(case, port, &other)),
+                    .with_fix(self.avoid_collision(cx, port, &other)),
                 None => fail("failed to start").note(error).with_fix("Correct that error, and start it again"),
             },
         })
     }
 
     /// Returns the fix for a `port` of the host that `other` has. On a LAN, the web port needs no mapping.
-    fn avoid_collision(&self, case: &Case<'_>, port: u16, other: &str) -> String {
+    fn avoid_collision(&self, cx: &RequestContext<'_>, port: u16, other: &str) -> String {
         let Container { name, networks, .. } = &self.container;
-        let is_on_lan = lan::networks(case).any(|network| networks.contains(&network.name));
+        let is_on_lan = lan::networks(cx).any(|network| networks.contains(&network.name));
         match self.container.target_of(PortProtocol::Tcp, port) {
             Some(target) if is_on_lan && port == Scheme::of_port(target).default_port() => {
                 format!("Replace that mapping of {name} with the label trunkline.port={target}, and recreate it")
@@ -206,9 +206,9 @@ impl Found {
     }
 
     /// Returns a port of the host that this container needs, and the running container that has it.
-    fn port_collision(&self, case: &Case<'_>) -> Option<(u16, String)> {
+    fn port_collision(&self, cx: &RequestContext<'_>) -> Option<(u16, String)> {
         for ports in self.container.published.iter().take(MAX_COMPARED_PORTS) {
-            for other in on_host(case, &self.host, Selector::Port(ports.protocol, ports.host)) {
+            for other in on_host(cx, &self.host, Selector::Port(ports.protocol, ports.host)) {
                 if other.is_running() && other.container.target_of(ports.protocol, ports.host).is_some() {
                     return Some((ports.host, other.container.name));
                 }
@@ -217,7 +217,7 @@ impl Found {
         None
     }
 
-    fn disconnected(&self, case: &Case<'_>) -> Option<Step> {
+    fn disconnected(&self, cx: &RequestContext<'_>) -> Option<Step> {
         let Container { name, space, addresses, networks, mode, .. } = &self.container;
         let is_connected = networks.iter().any(|network| network != "none");
         if !matches!(space, Some(Space::Unmanaged(..))) || !addresses.is_empty() || is_connected {
@@ -225,16 +225,16 @@ impl Found {
         }
 
         let summary = format!("{name} is running, but is not connected to any network");
-        let step = Step::failed(StepKind::Interface, Cause::ContainerDisconnected, self.place(case), summary);
+        let step = Step::failed(StepKind::Interface, Cause::ContainerDisconnected, self.place(cx), summary);
         Some(match mode {
             NetworkMode::Network(network) => step
                 .note(format!("It was created on network {network}"))
-                .with_fix(self.run(case, &format!("network connect {network}"))),
+                .with_fix(self.run(cx, &format!("network connect {network}"))),
             NetworkMode::Shared => step
                 .note("It shares the network of another container, which has stopped or restarted since")
-                .with_fix(format!("Make sure that the other container is running. {}", self.run(case, "restart"))),
+                .with_fix(format!("Make sure that the other container is running. {}", self.run(cx, "restart"))),
             NetworkMode::Orphaned(command) => {
-                let fix = command.as_ref().map(|command| case.run_in(&Site::host(&self.host), "", command));
+                let fix = command.as_ref().map(|command| cx.run_in(&Site::host(&self.host), "", command));
                 step.note("It shares the network of a container that has been removed or recreated")
                     .with_fix(fix.unwrap_or_else(|| format!("Recreate {name}")))
             }
@@ -243,9 +243,9 @@ impl Found {
     }
 
     /// Reports that `source` cannot resolve `name`, which this container has, because they share no network.
-    pub(crate) fn out_of_reach(&self, case: &Case<'_>, source: &Side<'_>, name: &str) -> Option<Step> {
+    pub(crate) fn out_of_reach(&self, cx: &RequestContext<'_>, source: &PathEnd<'_>, name: &str) -> Option<Step> {
         let container = &self.container;
-        let own = details(case, source);
+        let own = details(cx, source);
         let neighbor = own.filter(|own| own.host == self.host && own.container.runtime == container.runtime);
         if let Some(neighbor) = &neighbor
             && container.networks_with_names().any(|network| neighbor.container.networks.contains(network))
@@ -253,7 +253,7 @@ impl Found {
             return None;
         }
 
-        let host = case.inventory.host_name(&self.host);
+        let host = cx.inventory.host_name(&self.host);
         let (note, fix) = match (&neighbor, container.networks_with_names().next()) {
             _ if container.mode == NetworkMode::Host => {
                 (format!("uses the network of {host}"), format!("Connect to the address of {host} instead"))
@@ -262,7 +262,7 @@ impl Found {
                 ("shares the network of another container".into(), "Use the name of that container instead".into())
             }
             (Some(neighbor), Some(network)) => {
-                (format!("is on network {network}"), neighbor.run(case, &format!("network connect {network}")))
+                (format!("is on network {network}"), neighbor.run(cx, &format!("network connect {network}")))
             }
             (Some(_), None) => (
                 "is only on the default bridge, which has no names".into(),
@@ -275,7 +275,7 @@ impl Found {
         };
 
         let summary = format!("{} cannot resolve {name}, because they share no network with DNS", source.name);
-        let step = Step::failed(StepKind::Dns, Cause::Isolated, case.place(source.site.as_ref()?), summary);
+        let step = Step::failed(StepKind::Dns, Cause::Isolated, cx.place(source.site.as_ref()?), summary);
         Some(step.note(format!("{} {note}", container.name)).with_fix(fix))
     }
 }

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use model::{HostId, PortProtocol};
 
 use super::{Found, details, on_host};
-use crate::case::Case;
-use crate::inventory::Side;
+use crate::context::RequestContext;
+use crate::inventory::PathEnd;
 use crate::runtime::{Health, NetworkMode, RunState, Selector};
 use crate::{Cause, Step, lan, step};
 
@@ -23,10 +23,10 @@ pub(crate) struct Closed {
 
 impl Closed {
     /// Adds the evidence and the fix for a port of a container to `step`.
-    pub(crate) fn in_container(&self, case: &Case<'_>, side: &Side<'_>, step: Step) -> Step {
+    pub(crate) fn in_container(&self, cx: &RequestContext<'_>, end: &PathEnd<'_>, step: Step) -> Step {
         let Self { protocol, port, .. } = *self;
-        let name = &side.name;
-        if let Some(fix) = lan::ports::reversed(case, side, self) {
+        let name = &end.name;
+        if let Some(fix) = lan::ports::reversed(cx, end, self) {
             return step.with_fix(fix);
         }
 
@@ -35,15 +35,15 @@ impl Closed {
             format!("{verb} port {} instead, {reason}, or make the service listen on port {port}", either(ports))
         };
         let listening = format!("on which {name} listens");
-        let for_url = lan::ports::fix_for_url(case, side, self);
+        let for_url = lan::ports::fix_for_url(cx, end, self);
 
-        let Some(found) = details(case, side) else {
+        let Some(found) = details(cx, end) else {
             if self.open.is_empty() {
                 return step.with_fix("Start the service and check its port number");
             }
             return step.with_fix(for_url.unwrap_or_else(|| other_port(&self.open, &listening)));
         };
-        if let Some(sidecar) = found.obstacle(case).or_else(|| lan::ports::missing_sidecar(case, side, self)) {
+        if let Some(sidecar) = found.obstacle(cx).or_else(|| lan::ports::missing_sidecar(cx, end, self)) {
             return sidecar.note(step.summary);
         }
 
@@ -68,30 +68,30 @@ impl Closed {
                 0 => format!("{name} is running, but has not opened the port"),
                 restarts => format!("{name} is running, but its restart count is {restarts}"),
             };
-            step.note(state).with_fix(found.read_logs(case))
+            step.note(state).with_fix(found.read_logs(cx))
         }
     }
 
     /// Completes `step` for a port of a host, if a container explains why it is closed.
-    pub(crate) fn on_host(&self, case: &Case<'_>, host: &HostId, step: &Step) -> Option<Step> {
+    pub(crate) fn on_host(&self, cx: &RequestContext<'_>, host: &HostId, step: &Step) -> Option<Step> {
         let Self { protocol, port, .. } = *self;
-        let all = on_host(case, host, Selector::Port(protocol, port));
-        if let Some((name, url)) = lan::ports::moved_to_lan(case, &all, port) {
+        let all = on_host(cx, host, Selector::Port(protocol, port));
+        if let Some((name, url)) = lan::ports::moved_to_lan(cx, &all, port) {
             let note = format!("{name} publishes its ports on its own address, not on the host's");
             return Some(step.clone().note(note).with_fix(format!("Open {url} instead")));
         }
         if let Some(found) = all.iter().find(|found| found.container.target_of(protocol, port).is_some()) {
             let name = &found.container.name;
-            return Some(found.obstacle(case)?.note(format!("{name} publishes port {port}, on which nothing listens")));
+            return Some(found.obstacle(cx)?.note(format!("{name} publishes port {port}, on which nothing listens")));
         }
 
         // Such a container needs no `-p`, and its runtime ignores that option.
         if let Some(found) = all.iter().find(|found| found.is_running() && found.container.mode == NetworkMode::Host) {
             let note = format!("{} uses the host's network, but has not opened the port", found.container.name);
-            return Some(step.clone().note(note).with_fix(found.read_logs(case)));
+            return Some(step.clone().note(note).with_fix(found.read_logs(cx)));
         }
 
-        let found = all.iter().find(|found| found.is_running() && publishes_on_host(case, found))?;
+        let found = all.iter().find(|found| found.is_running() && publishes_on_host(cx, found))?;
         let name = &found.container.name;
         let fix = match found.container.published_as(protocol, port) {
             Some(published) => {
@@ -104,28 +104,33 @@ impl Closed {
 }
 
 /// Returns the fix for a port of a host that a container publishes on other addresses only.
-pub(crate) fn publish_everywhere(case: &Case<'_>, host: &HostId, protocol: PortProtocol, port: u16) -> Option<String> {
-    let all = on_host(case, host, Selector::Port(protocol, port));
+pub(crate) fn publish_everywhere(
+    cx: &RequestContext<'_>,
+    host: &HostId,
+    protocol: PortProtocol,
+    port: u16,
+) -> Option<String> {
+    let all = on_host(cx, host, Selector::Port(protocol, port));
     let found = all.iter().find(|found| found.is_running() && found.container.target_of(protocol, port).is_some())?;
     Some(format!("Recreate {}, and publish port {port} on this address too", found.container.name))
 }
 
 /// Warns if a port of a host works, but a container that should have it failed to start.
-pub(crate) fn displaced(case: &Case<'_>, host: &HostId, protocol: PortProtocol, port: u16) -> Option<Step> {
-    let all = on_host(case, host, Selector::Port(protocol, port));
+pub(crate) fn displaced(cx: &RequestContext<'_>, host: &HostId, protocol: PortProtocol, port: u16) -> Option<Step> {
+    let all = on_host(cx, host, Selector::Port(protocol, port));
     let found = all.iter().find(|found| {
         matches!(found.container.state, RunState::FailedToStart(_))
             && found.container.target_of(protocol, port).is_some()
     })?;
     let summary = format!("{} failed to start, so something else answers on port {port}", found.container.name);
-    Some(Step { summary, ..found.stopped(case)? }.warn(Cause::ContainerStopped))
+    Some(Step { summary, ..found.stopped(cx)? }.warn(Cause::ContainerStopped))
 }
 
 /// Returns whether `-p` would open a port of the host. A macvlan or ipvlan container publishes its ports on its own
 /// address instead, and one without a network of its own cannot publish any.
-fn publishes_on_host(case: &Case<'_>, found: &Found) -> bool {
+fn publishes_on_host(cx: &RequestContext<'_>, found: &Found) -> bool {
     matches!(found.container.mode, NetworkMode::Network(_))
-        && found.side(case).endpoints.iter().all(|endpoint| case.inventory.is_overlay(&endpoint.network_id))
+        && found.end(cx).endpoints.iter().all(|endpoint| cx.inventory.is_overlay(&endpoint.network_id))
 }
 
 /// Formats ports as `80, 443 or 8080`.

@@ -1,32 +1,33 @@
 //! Replies that leave a container through another interface than the one on which the request arrived.
 
 use super::{Leg, routing};
+use crate::capture::Interface;
 use crate::observation::Class;
-use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Status, Step, StepKind, narrate};
 
 /// Warns if the reply of `leg` takes another interface, whatever becomes of it.
 pub(crate) fn warning(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = leg.origin?;
     if leg.direction != Direction::Reply || !site.space.is_container() {
         return None;
     }
 
     // On stacked interfaces, the last sighting is on the one that has the address.
-    let arrival = leg.round.hops_of(Class::Request).filter(|hop| hop.at.site == site && !hop.seen.outgoing).last()?.at;
-    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
+    let arrival =
+        leg.capture.hops_of(Class::Request).filter(|hop| hop.at.site == site && !hop.seen.outgoing).last()?.at;
+    let taken = Handoff::predict(cx, leg.capture, site, leg.flow, None)?;
     if taken.at.is(arrival) || leg.trail.first().is_some_and(|hop| hop.at.is(arrival)) {
         return None;
     }
 
-    let name = case.name(site);
+    let name = cx.name(site);
     let summary =
         format!("{name} receives the request on {}, but replies through {}", arrival.link.name, taken.at.link.name);
     let fix = reroute(leg, arrival, &taken)
         .unwrap_or_else(|| format!("Route {} through {} in {name}", taken.destination, arrival.link.name));
-    let step = Step::ok(StepKind::Route, case.place_of(taken.at), summary)
+    let step = Step::ok(StepKind::Route, cx.place_of(taken.at), summary)
         .warn(Cause::AsymmetricRoute)
         .note(format!("The route back is {}", narrate::route_text(&taken)))
         .note("Stateful firewalls, NAT and reverse path filters discard such replies");
@@ -60,7 +61,7 @@ pub(super) fn reroute(leg: &Leg<'_>, arrival: Interface<'_>, taken: &Handoff<'_>
     let mut endpoints = leg.from.endpoints.iter().chain(&leg.to.endpoints);
     let endpoint = endpoints.find(|endpoint| endpoint.ips().any(|own| arrival.has(own)))?;
     let gateway = endpoint.gateways.iter().find(|gateway| gateway.is_ipv4() == client.is_ipv4())?;
-    if leg.case.inventory.is_overlay(&endpoint.network_id) {
+    if leg.cx.inventory.is_overlay(&endpoint.network_id) {
         return None;
     }
 
@@ -70,6 +71,6 @@ pub(super) fn reroute(leg: &Leg<'_>, arrival: Interface<'_>, taken: &Handoff<'_>
         "Let network {} provide the default route, for example by making the other network internal, or add a route \
          for this client. {}",
         endpoint.network,
-        leg.case.run_at(arrival, &command)
+        leg.cx.run_at(arrival, &command)
     ))
 }

@@ -4,9 +4,9 @@ use model::MacAddr;
 use plan::overlay::VXLAN;
 
 use super::{Leg, interface};
+use crate::capture::{Hop, Interface};
 use crate::observation::{Route, Space};
 use crate::query::Action;
-use crate::round::{Hop, Interface};
 use crate::{Cause, Step, StepKind};
 
 /// Examines why a bridge did not pass on a frame that it got from a port or from its own namespace.
@@ -17,7 +17,7 @@ pub(super) fn forward(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
 /// Examines why a bridge did not pass on a frame to the owner of `mac`.
 pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = hop.at.site;
     let bridge = hop.at.master().unwrap_or(hop.at);
 
@@ -33,8 +33,8 @@ pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<St
         if !is_sent {
             return None;
         }
-        let summary = format!("{} has no {VXLAN}", case.name(site));
-        let step = Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, case.place(site), summary);
+        let summary = format!("{} has no {VXLAN}", cx.name(site));
+        let step = Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, cx.place(site), summary);
         return Some(step.defer_to_check("Run `trunkline check` on that host"));
     };
     if let Some(step) = interface::chain(leg, port).or_else(|| wrong_port(leg, port, mac)) {
@@ -46,28 +46,28 @@ pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<St
         return None;
     }
 
-    let summary = format!("Ports {} and {} of {} are isolated", hop.at.link.name, port.link.name, case.name_of(bridge));
+    let summary = format!("Ports {} and {} of {} are isolated", hop.at.link.name, port.link.name, cx.name_of(bridge));
     let fix = match site.space {
-        Space::Overlay(_) => case.run_at(port, &format!("bridge link set dev {} isolated off", port.link.name)),
+        Space::Overlay(_) => cx.run_at(port, &format!("bridge link set dev {} isolated off", port.link.name)),
         _ => "Use the container's address on a network that both sides are connected to".into(),
     };
-    Some(Step::failed(StepKind::Bridge, Cause::BridgePortBlocked, case.place_of(port), summary).with_fix(fix))
+    Some(Step::failed(StepKind::Bridge, Cause::BridgePortBlocked, cx.place_of(port), summary).with_fix(fix))
 }
 
 /// Reports a request for a port that a container on the same bridge publishes. With `br_netfilter`, the bridge
 /// translates the destination and switches the frame instead of routing it, which isolated ports do not allow.
 fn hairpin(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = hop.at.site;
-    let (endpoint, to) = case.inventory.published(&site.host, leg.flow.protocol, hop.seen.destination)?;
-    let route = case.route_to(site, hop.seen.destination.ip())?;
+    let (endpoint, to) = cx.inventory.published(&site.host, leg.flow.protocol, hop.seen.destination)?;
+    let route = cx.route_to(site, hop.seen.destination.ip())?;
     let port = hop.at.link.port?;
     if route != Route::Local || !port.isolated {
         return None;
     }
 
     let summary = "With br_netfilter, containers cannot reach ports published on their own host";
-    let step = Step::failed(StepKind::Bridge, Cause::Isolated, case.place_of(hop.at), summary)
+    let step = Step::failed(StepKind::Bridge, Cause::Isolated, cx.place_of(hop.at), summary)
         .note(format!("The bridge sends the request straight to {to}, but its ports are isolated"))
         .with_fix(format!("Connect to {} on network {} instead", endpoint.name, endpoint.network));
     Some(step)
@@ -75,26 +75,26 @@ fn hairpin(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
 /// Returns the port that leads to `mac`: that of a local container, or else the VXLAN device.
 pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: MacAddr) -> Option<Interface<'a>> {
-    for port in leg.round.interfaces_in(hop.at.site) {
-        if let Some(peer) = leg.round.lower(port)
+    for port in leg.capture.interfaces_in(hop.at.site) {
+        if let Some(peer) = leg.capture.lower(port)
             && peer.link.mac == Some(mac)
         {
             return Some(port);
         }
     }
-    leg.round.interfaces_in(hop.at.site).find(|port| port.link.vxlan.is_some() && !port.is(hop.at))
+    leg.capture.interfaces_in(hop.at.site).find(|port| port.link.vxlan.is_some() && !port.is(hop.at))
 }
 
 /// Reports a bridge entry that sends `mac` to another port than `port`.
 pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: MacAddr) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let bridge = port.master()?;
-    let entries = case.entries(port.site, Action::Fdb(mac))?;
+    let entries = cx.entries(port.site, Action::Fdb(mac))?;
     let entry =
         entries.iter().find(|entry| entry.of_bridge && entry.mac == Some(mac) && entry.link != port.link.index)?;
 
-    let other = leg.round.interface(port.site, entry.link).map_or("another port", |at| &at.link.name);
-    let summary = format!("{} sends {mac} to {other} instead of {}", case.name_of(bridge), port.link.name);
-    let fix = case.run_at(port, &format!("bridge fdb replace {mac} dev {} master static", port.link.name));
-    Some(Step::failed(StepKind::Fdb, Cause::FdbWrong, case.place_of(bridge), summary).with_fix(fix))
+    let other = leg.capture.interface(port.site, entry.link).map_or("another port", |at| &at.link.name);
+    let summary = format!("{} sends {mac} to {other} instead of {}", cx.name_of(bridge), port.link.name);
+    let fix = cx.run_at(port, &format!("bridge fdb replace {mac} dev {} master static", port.link.name));
+    Some(Step::failed(StepKind::Fdb, Cause::FdbWrong, cx.place_of(bridge), summary).with_fix(fix))
 }

@@ -16,13 +16,13 @@ const CONTROL_WAIT_MS: u32 = 1200;
 pub(super) fn compare_with_host(leg: &Leg<'_>, loss: Step) -> Step {
     let Some(origin) = leg.origin else { return loss };
     let Some(outcome) = probe_from_host(leg) else { return loss };
-    let host = leg.case.inventory.host_name(&origin.host);
+    let host = leg.cx.inventory.host_name(&origin.host);
     if outcome != Outcome::Completed {
         return loss.note(format!("The same probe from {host} gets no reply either"));
     }
 
     let loss = loss.note(format!("The same probe from {host} gets a reply"));
-    let Some(first) = Handoff::observed(leg.case, leg.round, leg.trail, 0) else { return loss };
+    let Some(first) = Handoff::observed(leg.cx, leg.capture, leg.trail, 0) else { return loss };
     let Some(last) = leg.trail.last() else { return loss };
     let source = last.seen.source.ip();
     if !first.at.has(source) {
@@ -63,8 +63,8 @@ pub(super) fn answers_only_host(leg: &Leg<'_>, container: &Site, gateway: IpAddr
 }
 
 fn ping(leg: &Leg<'_>, from: &Site, to: IpAddr) -> Option<Outcome> {
-    let flow = leg.case.flow(Protocol::Icmp, None, (to, 0).into());
-    leg.case.probe(from, flow, CONTROL_WAIT_MS)
+    let flow = leg.cx.flow(Protocol::Icmp, None, (to, 0).into());
+    leg.cx.probe(from, flow, CONTROL_WAIT_MS)
 }
 
 /// Repeats a container's request to the outside from its host.
@@ -75,24 +75,24 @@ pub(super) fn probe_from_host(leg: &Leg<'_>) -> Option<Outcome> {
         return None;
     }
 
-    let flow = leg.case.flow(leg.flow.protocol, None, leg.flow.destination);
-    leg.case.probe(&Site::host(&origin.host), flow, CONTROL_WAIT_MS)
+    let flow = leg.cx.flow(leg.flow.protocol, None, leg.flow.destination);
+    leg.cx.probe(&Site::host(&origin.host), flow, CONTROL_WAIT_MS)
 }
 
 /// Reports a UDP service at `socket` in `site` that received the request of `client`, but answers only its own.
 pub(super) fn serves_only_itself(leg: &Leg<'_>, site: &Site, socket: SocketAddr, client: IpAddr) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     if leg.origin == Some(site) {
         return None;
     }
-    let outcome = case.probe(site, case.flow(Protocol::Udp, None, socket), CONTROL_WAIT_MS)?;
+    let outcome = cx.probe(site, cx.flow(Protocol::Udp, None, socket), CONTROL_WAIT_MS)?;
     if outcome != Outcome::Completed {
         return None;
     }
 
-    let name = case.name(site);
+    let name = cx.name(site);
     let summary = format!("The service on UDP port {} of {name} ignores {}", socket.port(), leg.from.name);
-    let step = Step::failed(StepKind::Socket, Cause::ClientIgnored, case.place(site), summary)
+    let step = Step::failed(StepKind::Socket, Cause::ClientIgnored, cx.place(site), summary)
         .note(format!("It receives the request from {client}, but answers only the same request from {name} itself"));
     Some(step.with_fix(allow_client(client, "the service's configuration")))
 }
@@ -104,7 +104,7 @@ pub(super) fn serves_only_host(leg: &Leg<'_>) -> Option<Step> {
         return None;
     }
 
-    let host = leg.case.inventory.host_name(&leg.origin?.host);
+    let host = leg.cx.inventory.host_name(&leg.origin?.host);
     let port = leg.flow.destination.port();
     let summary = format!("UDP port {port} of {} answers {host}, but not {}", leg.to.name, leg.from.name);
     let step = Step::failed(StepKind::Socket, Cause::ClientIgnored, Place::default(), summary)

@@ -3,61 +3,60 @@
 use model::HostId;
 
 use super::Leg;
-use crate::case::Case;
+use crate::capture::ProbeCapture;
+use crate::context::RequestContext;
 use crate::inventory::Site;
 use crate::observation::{Block, State, Traced};
 use crate::remedy::Remedy;
-use crate::round::Round;
 use crate::{Cause, Direction, Step, StepKind, network_policy, rule, step};
 
 /// Reports a rule that was seen to stop a packet that `select` accepts, preferably where the trail ends.
 pub(super) fn traced(leg: &Leg<'_>, select: impl Fn(Traced, Direction) -> bool) -> Option<Step> {
     let last = leg.trail.last().map(|hop| hop.at.site).or(leg.origin);
-    let (site, state, block) = blocks(leg.round)
+    let (site, state, block) = blocks(leg.capture)
         .filter(|(.., block)| block.packet.is_some_and(|(traced, way)| select(traced, way)))
         .min_by_key(|(site, ..)| Some(*site) != last)?;
-    Some(step(leg.case, site, state, block, leg.packet()))
+    Some(step(leg.cx, site, state, block, leg.packet()))
 }
 
 /// Reports the first rule that was seen to stop any packet of the probe, or of its tunnel.
-pub(crate) fn any(case: &Case<'_>, round: &Round) -> Option<Step> {
-    blocks(round).find_map(|(site, state, block)| match block.packet {
+pub(crate) fn any(cx: &RequestContext<'_>, capture: &ProbeCapture) -> Option<Step> {
+    blocks(capture).find_map(|(site, state, block)| match block.packet {
         Some((Traced::Probe(_) | Traced::Tunnel { .. }, way)) => {
-            Some(step(case, site, state, block, "packet").with_direction(way))
+            Some(step(cx, site, state, block, "packet").with_direction(way))
         }
         _ => None,
     })
 }
 
-/// Reports a rule or qdisc on `host` whose drop counter increased during the round.
-pub(crate) fn counted_on(case: &Case<'_>, round: &Round, host: &HostId) -> Option<Step> {
-    let (site, state, block) = blocks(round).find(|(site, _, block)| site.host == *host && block.packet.is_none())?;
-    Some(step(case, site, state, block, "packet").note("Its drop counter increased during the probe"))
+/// Reports a rule or qdisc on `host` whose drop counter increased during the capture.
+pub(crate) fn counted_on(cx: &RequestContext<'_>, capture: &ProbeCapture, host: &HostId) -> Option<Step> {
+    let (site, state, block) = blocks(capture).find(|(site, _, block)| site.host == *host && block.packet.is_none())?;
+    Some(step(cx, site, state, block, "packet").note("Its drop counter increased during the probe"))
 }
 
-fn blocks(round: &Round) -> impl Iterator<Item = (&Site, &State, &Block)> {
-    round.states.iter().flat_map(|(site, state)| state.blocks.iter().map(move |block| (site, state, block)))
+fn blocks(capture: &ProbeCapture) -> impl Iterator<Item = (&Site, &State, &Block)> {
+    capture.states.iter().flat_map(|(site, state)| state.blocks.iter().map(move |block| (site, state, block)))
 }
 
 /// Reports a rule or a kernel check whose drop counter increased in `site` during the probe.
 pub(super) fn counted(leg: &Leg<'_>, site: &Site) -> Option<Step> {
-    let state = leg.round.states.get(site)?;
-    let case = leg.case;
+    let state = leg.capture.states.get(site)?;
+    let cx = leg.cx;
     let packet = leg.packet();
     if let Some(block) = state.blocks.iter().find(|block| block.packet.is_none()) {
-        return Some(step(case, site, state, block, packet).note("Its drop counter increased during the probe"));
+        return Some(step(cx, site, state, block, packet).note("Its drop counter increased during the probe"));
     }
 
-    let name = case.name(site);
-    let place = case.place(site);
+    let name = cx.name(site);
+    let place = cx.place(site);
     if state.conntrack_full {
         let summary = format!("The connection tracking table of {name} is full");
-        let fix =
-            format!("Raise the net.netfilter.nf_conntrack_max sysctl on {}", case.inventory.host_name(&site.host));
+        let fix = format!("Raise the net.netfilter.nf_conntrack_max sysctl on {}", cx.inventory.host_name(&site.host));
         return Some(Step::failed(StepKind::Firewall, Cause::ConntrackFull, place, summary).with_fix(fix));
     }
 
-    let policies = format!("Find the policy and delete it. {}", case.run_in(site, &state.path, "ip xfrm policy"));
+    let policies = format!("Find the policy and delete it. {}", cx.run_in(site, &state.path, "ip xfrm policy"));
     let first = state.drops.keys().next()?;
     let (reason, fix) = if first.starts_with("Xfrm") {
         ("an IPsec policy", policies.as_str())
@@ -76,7 +75,7 @@ pub(super) fn counted(leg: &Leg<'_>, site: &Site) -> Option<Step> {
     Some(Step::failed(StepKind::Firewall, Cause::KernelDrop, place, summary).note(counters).with_fix(fix))
 }
 
-fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str) -> Step {
+fn step(cx: &RequestContext<'_>, site: &Site, state: &State, block: &Block, packet: &str) -> Step {
     let subject = match block.packet {
         Some((Traced::Tunnel { destination, vni, .. }, _)) => {
             let protocol = if vni.is_some() { "VXLAN" } else { "WireGuard" };
@@ -88,10 +87,10 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
     };
 
     if network_policy::is_enforced_by(block) {
-        let name = case.name(site);
-        let host = case.inventory.host_name(&site.host);
+        let name = cx.name(site);
+        let host = cx.inventory.host_name(&site.host);
         let summary = format!("{subject} is dropped in {name} by network policy enforcement");
-        return Step::failed(StepKind::Firewall, Cause::PolicyDrop, case.place(site), summary)
+        return Step::failed(StepKind::Firewall, Cause::PolicyDrop, cx.place(site), summary)
             .note(format!("{}: {}", block.location, block.rule))
             .defer_to_check(format!(
                 "Run `trunkline policy ls` to find the policies that isolate either side. If they allow the traffic, \
@@ -100,19 +99,19 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
     }
 
     let action = if block.rejects { "rejected" } else { "dropped" };
-    let summary = format!("{subject} is {action} in {} by {}", case.name(site), block.location);
+    let summary = format!("{subject} is {action} in {} by {}", cx.name(site), block.location);
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
-    let fix = fix_for(case, site, state, block);
-    let step = Step::failed(StepKind::Firewall, cause, case.place(site), summary).note(block.rule.clone());
+    let fix = fix_for(cx, site, state, block);
+    let step = Step::failed(StepKind::Firewall, cause, cx.place(site), summary).note(block.rule.clone());
     Step { is_icmp_rule: rule::selects_icmp(&block.rule), ..step }.with_fix(fix)
 }
 
-fn fix_for(case: &Case<'_>, site: &Site, state: &State, block: &Block) -> String {
+fn fix_for(cx: &RequestContext<'_>, site: &Site, state: &State, block: &Block) -> String {
     if let Some(command) = block.fix.as_ref().and_then(Remedy::command) {
-        return case.run_in(site, &state.path, &command);
+        return cx.run_in(site, &state.path, &command);
     }
     if !block.is_ours {
-        return format!("Add an exception for this traffic to the firewall of {}", case.name(site));
+        return format!("Add an exception for this traffic to the firewall of {}", cx.name(site));
     }
 
     let fix = if block.traffic_control {

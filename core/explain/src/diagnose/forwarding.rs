@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use plan::overlay::GATEWAY_BRIDGE;
 
 use super::{Leg, routing};
+use crate::capture::{Hop, Interface};
 use crate::inventory::Site;
 use crate::observation::{Block, Flow, Route, Space, State, Traced};
 use crate::remedy::Remedy;
-use crate::round::{Hop, Interface};
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Protocol, Step, StepKind, narrate, trail};
 
@@ -51,12 +51,12 @@ fn arrival<'a>(leg: &Leg<'a>) -> Option<(Hop<'a>, Interface<'a>)> {
 fn onward<'a>(leg: &Leg<'a>) -> Option<Handoff<'a>> {
     if leg.trail.is_empty() {
         let origin = leg.origin?;
-        return Handoff::predict(leg.case, leg.round, origin, leg.flow, None);
+        return Handoff::predict(leg.cx, leg.capture, origin, leg.flow, None);
     }
 
     let (hop, at) = arrival(leg)?;
-    let flow = Flow { destination: routing::translated(leg, hop), ..trail::flow_of(leg.round, hop.seen, hop.seen) };
-    Handoff::predict(leg.case, leg.round, at.site, flow, Some(at.link.index))
+    let flow = Flow { destination: routing::translated(leg, hop), ..trail::flow_of(leg.capture, hop.seen, hop.seen) };
+    Handoff::predict(leg.cx, leg.capture, at.site, flow, Some(at.link.index))
 }
 
 /// Describes the translation and the route of a packet that a namespace received but did not pass on.
@@ -68,18 +68,18 @@ pub(super) fn context(leg: &Leg<'_>) -> Vec<String> {
         notes.push(format!("Translated to {} by {}", narrate::socket(to), rule.location));
     }
     if let Some(route) = onward(leg) {
-        notes.push(format!("The route in {} is {}", leg.case.name(at.site), narrate::route_text(&route)));
+        notes.push(format!("The route in {} is {}", leg.cx.name(at.site), narrate::route_text(&route)));
     }
     notes
 }
 
 /// Reports another program's NAT rule that sends the request past its container, or to an address that nothing has.
 pub(super) fn stale_translation(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
-    let round = leg.round;
+    let cx = leg.cx;
+    let capture = leg.capture;
     let mut sites = leg.trail.iter().rev().map(|hop| hop.at.site).chain(leg.origin);
     let (site, state, rule, target) = sites.find_map(|site| {
-        let state = round.states.get(site)?;
+        let state = capture.states.get(site)?;
         let (rule, target) = translation(leg, state)?;
         if rule.is_ours { None } else { Some((site, state, rule, target)) }
     })?;
@@ -88,22 +88,22 @@ pub(super) fn stale_translation(leg: &Leg<'_>) -> Option<Step> {
         && to.space != Space::Host
         && to != site
     {
-        if !round.states.contains_key(to) || round.interfaces_in(to).any(|at| at.has(target.ip())) {
+        if !capture.states.contains_key(to) || capture.interfaces_in(to).any(|at| at.has(target.ip())) {
             return None;
         }
         format!("{} instead of {}", narrate::socket(target), leg.to.name)
     } else {
-        let handoff = Handoff::toward(case, round, site, target.ip())?;
-        if !handoff.is_vacant(case) {
+        let handoff = Handoff::toward(cx, capture, site, target.ip())?;
+        if !handoff.is_vacant(cx) {
             return None;
         }
         format!("{}, where nothing answers", narrate::socket(target))
     };
 
     let command = rule.fix.as_ref().and_then(Remedy::command)?;
-    let summary = format!("A NAT rule in {} sends the request to {recipient}", case.name(site));
-    let delete = case.run_in(site, &state.path, &command);
-    let step = Step::failed(StepKind::Nat, Cause::WrongRoute, case.place(site), summary);
+    let summary = format!("A NAT rule in {} sends the request to {recipient}", cx.name(site));
+    let delete = cx.run_in(site, &state.path, &command);
+    let step = Step::failed(StepKind::Nat, Cause::WrongRoute, cx.place(site), summary);
     Some(
         step.note(format!("{}: {}", rule.location, rule.rule))
             .with_fix(format!("Delete the rule if it is left over. {delete}")),
@@ -112,7 +112,7 @@ pub(super) fn stale_translation(leg: &Leg<'_>) -> Option<Step> {
 
 /// Returns whether an interface is a host's bridge for containers or virtual machines, without a physical port.
 pub(super) fn is_local_bridge(leg: &Leg<'_>, at: Interface<'_>) -> bool {
-    let mut ports = leg.round.interfaces_in(at.site).filter(|port| port.link.master == Some(at.link.index));
+    let mut ports = leg.capture.interfaces_in(at.site).filter(|port| port.link.master == Some(at.link.index));
     at.site.space == Space::Host
         && at.link.kind == "bridge"
         && ports.all(|port| matches!(&*port.link.kind, "veth" | "tun"))
@@ -120,40 +120,40 @@ pub(super) fn is_local_bridge(leg: &Leg<'_>, at: Interface<'_>) -> bool {
 
 /// Reports a host that routes a container's address away from its bridge, as a VPN's routing table can.
 pub(super) fn strayed(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
-    let round = leg.round;
+    let cx = leg.cx;
+    let capture = leg.capture;
     let taken = match arrival(leg) {
         // Trunkline's filters drop a packet from an address that the host routes elsewhere.
         Some((hop, at)) if at.state.blocks.iter().any(|block| block.is_ours && block.packet.is_some()) => {
-            Handoff::toward(case, round, at.site, hop.seen.source.ip())?
+            Handoff::toward(cx, capture, at.site, hop.seen.source.ip())?
         }
-        _ => (0..leg.trail.len()).rev().find_map(|index| Handoff::observed(case, round, leg.trail, index))?,
+        _ => (0..leg.trail.len()).rev().find_map(|index| Handoff::observed(cx, capture, leg.trail, index))?,
     };
 
-    let owners = round.interfaces().filter(|at| at.link.kind == "veth" && at.has(taken.destination));
-    let bridge = owners.filter_map(|at| round.lower(at)?.master()).find(|bridge| bridge.site == taken.at.site)?;
+    let owners = capture.interfaces().filter(|at| at.link.kind == "veth" && at.has(taken.destination));
+    let bridge = owners.filter_map(|at| capture.lower(at)?.master()).find(|bridge| bridge.site == taken.at.site)?;
     routing::off_subnet(leg, bridge, &taken)
 }
 
 /// Warns if a NAT rule delivers a request for a machine outside the cluster to the sender's own host.
 pub(crate) fn intercepted(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let (hop, at) = arrival(leg)?;
     let wanted = leg.flow.destination;
     // A router that sends its public address back to the host does so on purpose.
-    let has_left = leg.trail.iter().any(|hop| leg.round.is_uplink(hop.at));
+    let has_left = leg.trail.iter().any(|hop| leg.capture.is_uplink(hop.at));
     if leg.direction != Direction::Request || leg.to.site.is_some() || at.site.space != Space::Host || has_left {
         return None;
     }
 
     let actual = hop.seen.destination.ip();
-    if actual == wanted.ip() || case.route_to(at.site, actual)? != Route::Local {
+    if actual == wanted.ip() || cx.route_to(at.site, actual)? != Route::Local {
         return None;
     }
 
-    let host = case.name(at.site);
+    let host = cx.name(at.site);
     let summary = format!("A NAT rule redirects the request for {} to {host} itself", narrate::socket(wanted));
-    let step = Step::ok(StepKind::Nat, case.place(at.site), summary).warn(Cause::WrongRoute);
+    let step = Step::ok(StepKind::Nat, cx.place(at.site), summary).warn(Cause::WrongRoute);
     Some(
         step.with_fix(format!("If that is not intended, limit the redirect rule on {host} to an interface or address")),
     )
@@ -180,46 +180,46 @@ pub(super) fn covered(leg: &Leg<'_>) -> Option<Step> {
 
 /// Like [`covered`], for a given route.
 pub(super) fn covered_by(leg: &Leg<'_>, taken: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let at = taken.at;
     let destination = taken.destination;
     let subnet = at.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
     let is_here = leg.to.site.as_ref().is_some_and(|to| to.host == at.site.host);
-    if is_here || at.link.name == GATEWAY_BRIDGE || !is_local_bridge(leg, at) || !taken.is_vacant(case) {
+    if is_here || at.link.name == GATEWAY_BRIDGE || !is_local_bridge(leg, at) || !taken.is_vacant(cx) {
         return None;
     }
 
-    let Route::Via { link, gateway: Some(router), .. } = case.default_route(at.site, destination.is_ipv6())? else {
+    let Route::Via { link, gateway: Some(router), .. } = cx.default_route(at.site, destination.is_ipv6())? else {
         return None;
     };
-    let uplink = leg.round.interface(at.site, link).filter(|uplink| !uplink.is(at))?;
+    let uplink = leg.capture.interface(at.site, link).filter(|uplink| !uplink.is(at))?;
 
     let summary =
-        format!("The subnet {subnet} of {} covers {destination}, but nothing on that bridge has it", case.name_of(at));
-    let add = case.run_at(uplink, &format!("ip route add {destination} via {router} dev {}", uplink.link.name));
-    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(at), summary);
+        format!("The subnet {subnet} of {} covers {destination}, but nothing on that bridge has it", cx.name_of(at));
+    let add = cx.run_at(uplink, &format!("ip route add {destination} via {router} dev {}", uplink.link.name));
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(at), summary);
     let fix = format!("If the address is on another network, change the bridge's subnet or add a route. {add}");
     Some(step.note(format!("The route is {}", narrate::route_text(taken))).with_fix(fix))
 }
 
 /// Reports a container that looks for a machine on its bridge, because the bridge's subnet overlaps the host's LAN.
 pub(super) fn hidden_lan(leg: &Leg<'_>, taken: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let destination = taken.destination;
-    let bridge = leg.round.lower(taken.at)?.master()?;
+    let bridge = leg.capture.lower(taken.at)?.master()?;
     let subnet = bridge.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
     if !is_local_bridge(leg, bridge) {
         return None;
     }
 
-    let Route::Via { link, .. } = case.default_route(bridge.site, destination.is_ipv6())? else { return None };
-    let uplink = leg.round.interface(bridge.site, link).filter(|uplink| !uplink.is(bridge))?;
+    let Route::Via { link, .. } = cx.default_route(bridge.site, destination.is_ipv6())? else { return None };
+    let uplink = leg.capture.interface(bridge.site, link).filter(|uplink| !uplink.is(bridge))?;
     let lan = uplink.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
 
-    let summary = format!("The subnet {subnet} of {} hides {destination} on the LAN {lan}", case.name_of(bridge));
-    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary).note(format!(
+    let summary = format!("The subnet {subnet} of {} hides {destination} on the LAN {lan}", cx.name_of(bridge));
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary).note(format!(
         "The route in {} is {}",
-        case.name(taken.at.site),
+        cx.name(taken.at.site),
         narrate::route_text(taken)
     ));
     Some(step.with_fix(format!("Recreate the bridge's network with a subnet that does not overlap {lan}")))
@@ -237,11 +237,11 @@ pub(super) fn lost_in_vpn(leg: &Leg<'_>) -> Option<Step> {
 
 /// Reports that `site` routes `address` into a VPN, although one of its other interfaces has that subnet.
 pub(super) fn captured_by_vpn(leg: &Leg<'_>, site: &Site, address: IpAddr) -> Option<Step> {
-    let lan = leg.round.interfaces_in(site).find(|at| {
+    let lan = leg.capture.interfaces_in(site).find(|at| {
         let has_subnet = at.link.addresses.iter().any(|own| own.contains(&address));
         has_subnet && at.link.carrier && !is_vpn(*at) && !is_local_bridge(leg, *at)
     })?;
-    let taken = Handoff::toward(leg.case, leg.round, site, address)?;
+    let taken = Handoff::toward(leg.cx, leg.capture, site, address)?;
     if !is_vpn(taken.at) {
         return None;
     }

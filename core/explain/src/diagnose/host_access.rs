@@ -7,8 +7,8 @@ use model::MacAddr;
 use model::view::EndpointView;
 
 use super::Leg;
+use crate::capture::Interface;
 use crate::observation::{Flow, Route, Space};
-use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Step, StepKind, narrate};
 
@@ -17,16 +17,16 @@ pub(crate) fn bypassed(leg: &Leg<'_>) -> Option<Step> {
     let site = leg.origin.filter(|site| site.space == Space::Host)?;
     let destination = leg.flow.destination.ip();
     let endpoint = leg.to.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == destination))?;
-    if endpoint.host != site.host && !leg.case.inventory.is_overlay(&endpoint.network_id) {
+    if endpoint.host != site.host && !leg.cx.inventory.is_overlay(&endpoint.network_id) {
         return None;
     }
 
     let link = plan::host_access_name(&endpoint.network_id);
-    let access = leg.round.interfaces_in(site).find(|at| at.link.name == link && at.link.up)?;
+    let access = leg.capture.interfaces_in(site).find(|at| at.link.name == link && at.link.up)?;
 
     // A socket looks its route up again once it has a source address, which a rule can select.
     let mut flow = leg.flow;
-    if let Some(Route::Via { source, .. }) = leg.case.route(site, flow, None) {
+    if let Some(Route::Via { source, .. }) = leg.cx.route(site, flow, None) {
         flow.source = flow.source.or(source);
     }
     check_route(leg, access, endpoint, flow, false)
@@ -39,10 +39,10 @@ pub(crate) fn return_path_bypassed(leg: &Leg<'_>) -> Option<Step> {
     let container = hop.seen.source;
     let endpoint = leg.from.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == container.ip()))?;
     let link = plan::host_access_name(&endpoint.network_id);
-    let access = leg.round.interfaces_in(hop.at.site).find(|at| at.link.name == link && at.link.up)?;
+    let access = leg.capture.interfaces_in(hop.at.site).find(|at| at.link.name == link && at.link.up)?;
 
     let host = hop.seen.destination;
-    if endpoint.host != access.site.host || !leg.round.interfaces_in(access.site).any(|at| at.has(host.ip())) {
+    if endpoint.host != access.site.host || !leg.capture.interfaces_in(access.site).any(|at| at.has(host.ip())) {
         return None;
     }
     let reply = Flow { source: Some(host.ip()), mark: host.port(), destination: container, ..leg.flow };
@@ -62,7 +62,7 @@ pub(super) fn planned_mac(leg: &Leg<'_>, at: Interface<'_>, owner: Interface<'_>
     let mut endpoints = leg.from.endpoints.iter().chain(&leg.to.endpoints);
     let endpoint = endpoints.find(|endpoint| endpoint.ips().any(|own| container.has(own)))?;
     let link = plan::host_access_name(&endpoint.network_id);
-    let access = leg.round.interfaces_in(host.site).find(|at| at.link.name == link && at.link.kind == "macvlan")?;
+    let access = leg.capture.interfaces_in(host.site).find(|at| at.link.name == link && at.link.kind == "macvlan")?;
     if is_from_host { container.link.mac.filter(|_| at.is(access)) } else { access.link.mac }
 }
 
@@ -74,42 +74,42 @@ fn check_route(
     flow: Flow,
     only_rules: bool,
 ) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = access.site;
     let destination = flow.destination.ip();
     let link = &access.link.name;
-    let is_overlay = case.inventory.is_overlay(&endpoint.network_id);
+    let is_overlay = cx.inventory.is_overlay(&endpoint.network_id);
 
-    if let Route::Rejected(kind) = case.route(site, flow, None)? {
-        let rule = case.rule(site, flow, None).filter(|_| !is_overlay)?;
-        let summary = format!("Routing rule {rule} of {} rejects packets for {destination} ({kind})", case.name(site));
-        let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(access), summary);
-        return Some(step.with_fix(case.run_at(access, &exception(endpoint, destination)?)));
+    if let Route::Rejected(kind) = cx.route(site, flow, None)? {
+        let rule = cx.rule(site, flow, None).filter(|_| !is_overlay)?;
+        let summary = format!("Routing rule {rule} of {} rejects packets for {destination} ({kind})", cx.name(site));
+        let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(access), summary);
+        return Some(step.with_fix(cx.run_at(access, &exception(endpoint, destination)?)));
     }
 
-    let taken = Handoff::predict(case, leg.round, site, flow, None)?;
+    let taken = Handoff::predict(cx, leg.capture, site, flow, None)?;
     // The parent's own route applies if host access does not cover the address, which has another diagnosis.
-    let is_on_parent = leg.round.lower(access).is_some_and(|parent| parent.is(taken.at));
+    let is_on_parent = leg.capture.lower(access).is_some_and(|parent| parent.is(taken.at));
     if taken.at.is(access) || (taken.table.is_none() && (is_on_parent || only_rules)) {
         return None;
     }
 
     let mut summary = format!(
         "{} routes {destination} through {} instead of its host-access interface {link}",
-        case.name(site),
+        cx.name(site),
         taken.at.link.name
     );
     let mut command = format!("ip route replace {destination} dev {link}");
     if let Some(table) = taken.table {
         let rule =
-            case.rule(site, flow, Some(table)).map_or("a routing rule".into(), |rule| format!("routing rule {rule}"));
+            cx.rule(site, flow, Some(table)).map_or("a routing rule".into(), |rule| format!("routing rule {rule}"));
         summary = format!("{summary}, because {rule} selects table {table}");
         command = if is_overlay { format!("{command} table {table}") } else { exception(endpoint, destination)? };
     }
 
-    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary)
         .note(format!("The route is {}", narrate::route_text(&taken)))
-        .with_fix(case.run_at(access, &command));
+        .with_fix(cx.run_at(access, &command));
     Some(step)
 }
 

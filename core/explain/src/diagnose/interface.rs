@@ -4,9 +4,9 @@ use model::view::EndpointView;
 use plan::overlay::{BRIDGE, GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
 
 use super::Leg;
-use crate::inventory::{Side, Site};
+use crate::capture::Interface;
+use crate::inventory::{PathEnd, Site};
 use crate::observation::Space;
-use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Family, Step, StepKind, address};
 
@@ -17,7 +17,7 @@ const MAX_DEPTH: usize = 6;
 pub(super) fn of_sender(leg: &Leg<'_>) -> Option<Step> {
     let site = leg.origin?;
     let destination = leg.flow.destination.ip();
-    let routed = Handoff::predict(leg.case, leg.round, site, leg.flow, None);
+    let routed = Handoff::predict(leg.cx, leg.capture, site, leg.flow, None);
     let endpoints = &leg.from.endpoints;
     let on_link = endpoints.iter().find(|endpoint| endpoint.addresses.iter().any(|own| own.contains(&destination)));
 
@@ -48,7 +48,7 @@ fn of_unrouted_sender(leg: &Leg<'_>, site: &Site) -> Option<Step> {
     }
 
     let destination = leg.flow.destination.ip();
-    let mut candidates = leg.round.interfaces_in(site).filter(|at| match site.space {
+    let mut candidates = leg.capture.interfaces_in(site).filter(|at| match site.space {
         Space::Host => at.link.addresses.iter().any(|own| own.contains(&destination)),
         _ => !at.link.addresses.is_empty(),
     });
@@ -57,9 +57,9 @@ fn of_unrouted_sender(leg: &Leg<'_>, site: &Site) -> Option<Step> {
 
 /// Checks the interfaces through which the packet should reach its receiver.
 pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
-    let site = leg.to.site.as_ref().filter(|site| leg.case.is_inspected(&site.host))?;
+    let site = leg.to.site.as_ref().filter(|site| leg.cx.is_inspected(&site.host))?;
     let sent_to = leg.trail.last().map_or(leg.flow.destination, |hop| hop.seen.destination);
-    let destination = match leg.case.inventory.published(&site.host, leg.flow.protocol, sent_to) {
+    let destination = match leg.cx.inventory.published(&site.host, leg.flow.protocol, sent_to) {
         Some((_, to)) if leg.to.endpoint().is_some() => to.ip(),
         _ => sent_to.ip(),
     };
@@ -69,9 +69,9 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
         return of_endpoint(leg, leg.to, endpoint);
     }
 
-    let at = leg.round.interfaces_in(site).find(|at| at.has(destination))?;
+    let at = leg.capture.interfaces_in(site).find(|at| at.has(destination))?;
     // A host accepts its addresses on every interface, so an idle bridge such as `docker0` is not in the way.
-    let has_ports = leg.round.interfaces_in(site).any(|port| port.master().is_some_and(|master| master.is(at)));
+    let has_ports = leg.capture.interfaces_in(site).any(|port| port.master().is_some_and(|master| master.is(at)));
     let is_neighbor = leg.flow.source.is_some_and(|source| at.link.addresses.iter().any(|own| own.contains(&source)));
     if at.link.kind == "bridge" && !has_ports && !is_neighbor && !leg.from.endpoints.is_empty() {
         return None;
@@ -79,10 +79,10 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
     chain(leg, at)
 }
 
-fn link_of<'a>(leg: &Leg<'a>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Interface<'a>> {
-    let site = side.site.as_ref()?;
+fn link_of<'a>(leg: &Leg<'a>, end: &PathEnd<'_>, endpoint: &EndpointView) -> Option<Interface<'a>> {
+    let site = end.site.as_ref()?;
     let mac = endpoint.mac.or(endpoint.link_mac);
-    let links = || leg.round.interfaces_in(site);
+    let links = || leg.capture.interfaces_in(site);
 
     links()
         .find(|at| endpoint.ips().any(|own| at.has(own)))
@@ -92,13 +92,13 @@ fn link_of<'a>(leg: &Leg<'a>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
 }
 
 /// Compares an endpoint's interface with its record.
-fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Step> {
-    let case = leg.case;
-    let name = &side.name;
+fn of_endpoint(leg: &Leg<'_>, end: &PathEnd<'_>, endpoint: &EndpointView) -> Option<Step> {
+    let cx = leg.cx;
+    let name = &end.name;
     let network = &endpoint.network;
 
-    let Some(at) = link_of(leg, side, endpoint) else {
-        let site = side.site.as_ref()?;
+    let Some(at) = link_of(leg, end, endpoint) else {
+        let site = end.site.as_ref()?;
         let summary = format!("{name} has no interface on network {network}");
         let fix = if endpoint.exposed.is_some() {
             "Wait a minute for the daemon to restore it, or run `trunkline check` on its host".to_owned()
@@ -106,7 +106,7 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
             format!("Restart {name}, or run `trunkline check` on its host")
         };
         return Some(
-            Step::failed(StepKind::Interface, Cause::InterfaceMissing, case.place(site), summary).defer_to_check(fix),
+            Step::failed(StepKind::Interface, Cause::InterfaceMissing, cx.place(site), summary).defer_to_check(fix),
         );
     };
     if let Some(step) = chain(leg, at) {
@@ -116,21 +116,21 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
     let family = Family::of(leg.flow.destination.ip());
     let mut assigned = endpoint.addresses.iter().filter(|own| Family::of(own.addr()) == family);
     if let Some(missing) = assigned.find(|own| !at.has(own.addr())) {
-        let summary = format!("{} does not have its address {missing}", case.name_of(at));
-        let step = Step::failed(StepKind::Address, Cause::AddressMissing, case.place_of(at), summary)
-            .with_fix(case.run_at(at, &format!("ip address add {missing} dev {}", at.link.name)));
-        return address::expired_lease(case, at).or(Some(step));
+        let summary = format!("{} does not have its address {missing}", cx.name_of(at));
+        let step = Step::failed(StepKind::Address, Cause::AddressMissing, cx.place_of(at), summary)
+            .with_fix(cx.run_at(at, &format!("ip address add {missing} dev {}", at.link.name)));
+        return address::expired_lease(cx, at).or(Some(step));
     }
 
     let mac = endpoint.mac?;
     let actual = at.link.mac?;
-    if mac == actual || !case.inventory.is_overlay(&endpoint.network_id) {
+    if mac == actual || !cx.inventory.is_overlay(&endpoint.network_id) {
         return None;
     }
 
-    let summary = format!("{} has the MAC address {actual}, but overlay {network} expects {mac}", case.name_of(at));
-    let step = Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, case.place_of(at), summary)
-        .with_fix(case.run_at(at, &format!("ip link set {} address {mac}", at.link.name)));
+    let summary = format!("{} has the MAC address {actual}, but overlay {network} expects {mac}", cx.name_of(at));
+    let step = Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, cx.place_of(at), summary)
+        .with_fix(cx.run_at(at, &format!("ip link set {} address {mac}", at.link.name)));
     Some(step)
 }
 
@@ -140,7 +140,7 @@ pub(super) fn stack_below<'a>(leg: &Leg<'a>, top: Interface<'a>) -> Vec<Interfac
     while stack.len() < MAX_DEPTH
         && let Some(&last) = stack.last()
     {
-        let mut below = [leg.round.lower(last), leg.round.guard_uplink(last), last.master()].into_iter().flatten();
+        let mut below = [leg.capture.lower(last), leg.capture.guard_uplink(last), last.master()].into_iter().flatten();
         let Some(next) = below.find(|next| stack.iter().all(|known| !known.is(*next))) else { break };
         stack.push(next);
     }
@@ -151,12 +151,11 @@ pub(super) fn stack_below<'a>(leg: &Leg<'a>, top: Interface<'a>) -> Vec<Interfac
 /// from those above it.
 pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
     let stack = stack_below(leg, top);
-    let case = leg.case;
+    let cx = leg.cx;
     let fail = |at: Interface<'_>, kind, cause, problem: &str| {
-        Step::failed(kind, cause, case.place_of(at), format!("{} {problem}", case.name_of(at)))
+        Step::failed(kind, cause, cx.place_of(at), format!("{} {problem}", cx.name_of(at)))
     };
-    let link_set =
-        |at: Interface<'_>, setting: &str| case.run_at(at, &format!("ip link set {} {setting}", at.link.name));
+    let link_set = |at: Interface<'_>, setting: &str| cx.run_at(at, &format!("ip link set {} {setting}", at.link.name));
 
     if let Some(&at) = stack.iter().rfind(|at| !at.link.up) {
         return Some(fail(at, StepKind::Interface, Cause::InterfaceDown, "is down").with_fix(link_set(at, "up")));
@@ -169,7 +168,7 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
     }
     if let Some(&at) = stack.iter().find(|at| at.link.carrier && at.link.port.is_some_and(|port| !port.forwarding)) {
         let step = fail(at, StepKind::Bridge, Cause::BridgePortBlocked, "is not in the forwarding state");
-        return Some(step.with_fix(case.run_at(at, &format!("bridge link set dev {} state 3", at.link.name))));
+        return Some(step.with_fix(cx.run_at(at, &format!("bridge link set dev {} state 3", at.link.name))));
     }
 
     let &at = stack.iter().rfind(|at| !at.link.carrier)?;
@@ -185,9 +184,9 @@ pub(super) fn xdp(leg: &Leg<'_>, at: Interface<'_>) -> Option<Step> {
         return None;
     }
 
-    let summary = format!("The XDP program on {} does not pass the {}", leg.case.name_of(at), leg.packet());
+    let summary = format!("The XDP program on {} does not pass the {}", leg.cx.name_of(at), leg.packet());
     let fix = "Allow this traffic in the software that attached the program";
-    Some(Step::failed(StepKind::Firewall, Cause::TrafficControlDrop, leg.case.place_of(at), summary).with_fix(fix))
+    Some(Step::failed(StepKind::Firewall, Cause::TrafficControlDrop, leg.cx.place_of(at), summary).with_fix(fix))
 }
 
 /// Returns the bridge that an interface was created for, if it is not attached to any.

@@ -26,21 +26,21 @@ pub(crate) use firewall::{any as firewall_block, counted_on as counted_block};
 pub(crate) use forwarding::intercepted;
 pub(crate) use host::failed as failed_host;
 
-use crate::case::Case;
-use crate::inventory::{Side, Site};
+use crate::capture::{Hop, ProbeCapture};
+use crate::context::RequestContext;
+use crate::inventory::{PathEnd, Site};
 use crate::observation::{Flow, Traced};
-use crate::round::{Hop, Round};
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Step, StepKind, address, containers, lan, narrate, network_policy};
 
 /// One direction of a flow, in which the packet was lost.
 #[derive(Clone, Copy)]
 pub(crate) struct Leg<'a> {
-    pub(crate) case: &'a Case<'a>,
-    pub(crate) round: &'a Round,
+    pub(crate) cx: &'a RequestContext<'a>,
+    pub(crate) capture: &'a ProbeCapture,
     pub(crate) direction: Direction,
-    pub(crate) from: &'a Side<'a>,
-    pub(crate) to: &'a Side<'a>,
+    pub(crate) from: &'a PathEnd<'a>,
+    pub(crate) to: &'a PathEnd<'a>,
     /// The namespace that sent the packet, if it is watched.
     pub(crate) origin: Option<&'a Site>,
     /// The packet's addresses when it was sent.
@@ -123,7 +123,7 @@ impl Leg<'_> {
         if !is_accepted && let Some(step) = interface::of_receiver(self) {
             return Some(step);
         }
-        if !arrived && let Some(step) = address::duplicate(self.case, self.round, self.to) {
+        if !arrived && let Some(step) = address::duplicate(self.cx, self.capture, self.to) {
             return Some(step);
         }
         if !arrived && let Some(step) = switch::isolated_siblings(self).or_else(|| routed::lost(self)) {
@@ -152,7 +152,7 @@ impl Leg<'_> {
 
         if hop.seen.tunnel.is_none() && hop.at.link.vxlan.is_some() {
             tunnel::encapsulate(self, hop)
-        } else if self.round.is_uplink(hop.at) {
+        } else if self.capture.is_uplink(hop.at) {
             match hop.seen.tunnel {
                 Some(outer) => tunnel::cross(self, hop, outer),
                 None => switch::cross(self, hop),
@@ -162,7 +162,7 @@ impl Leg<'_> {
         } else if let Some(step) = interface::chain(self, hop.at) {
             Some(step)
         } else {
-            let lower = self.round.lower(hop.at)?;
+            let lower = self.capture.lower(hop.at)?;
             interface::xdp(self, lower)
         }
     }
@@ -175,11 +175,14 @@ impl Leg<'_> {
                 vec![origin]
             }
             Some(hop) if !hop.seen.outgoing => vec![hop.at.site],
-            Some(hop) if self.round.is_uplink(hop.at) => Vec::new(),
+            Some(hop) if self.capture.is_uplink(hop.at) => Vec::new(),
             Some(hop) => {
                 let lower = hop.at.link.lower.as_ref().map(|(space, _)| space);
-                let next =
-                    self.round.states.keys().filter(|site| site.host == hop.at.site.host && Some(&site.space) == lower);
+                let next = self
+                    .capture
+                    .states
+                    .keys()
+                    .filter(|site| site.host == hop.at.site.host && Some(&site.space) == lower);
                 next.chain([hop.at.site]).collect()
             }
         };
@@ -189,10 +192,10 @@ impl Leg<'_> {
 
     fn last_seen(&self) -> Step {
         let packet = self.packet();
-        let case = self.case;
+        let cx = self.cx;
 
         let Some(&hop) = self.trail.last() else {
-            let place = self.origin.map(|site| case.place(site)).unwrap_or_default();
+            let place = self.origin.map(|site| cx.place(site)).unwrap_or_default();
             let summary = format!("The {packet} never leaves {}", self.from.name);
             return Step::failed(StepKind::Interface, Cause::PacketLost, place, summary)
                 .notes(self.origin.map(|site| self.gaps(site)).unwrap_or_default())
@@ -201,29 +204,29 @@ impl Leg<'_> {
 
         let source = narrate::socket(hop.seen.source);
         let destination = narrate::socket(hop.seen.destination);
-        let summary = format!("The {packet} was last seen {}", narrate::position(case, hop));
+        let summary = format!("The {packet} was last seen {}", narrate::position(cx, hop));
         let addresses = format!("It was addressed from {source} to {destination}");
-        if hop.seen.outgoing && self.round.is_uplink(hop.at) {
+        if hop.seen.outgoing && self.capture.is_uplink(hop.at) {
             return switch::beyond(self, summary).note(addresses);
         }
 
         let mut suspects = vec![hop.at];
         if hop.seen.outgoing
-            && let Some(next) = self.round.lower(hop.at)
+            && let Some(next) = self.capture.lower(hop.at)
         {
             suspects.push(next);
         }
         let dropped = suspects.into_iter().filter(|at| at.link.dropped > 0);
-        Step::failed(StepKind::Interface, Cause::PacketLost, case.place_of(hop.at), summary)
+        Step::failed(StepKind::Interface, Cause::PacketLost, cx.place_of(hop.at), summary)
             .note(addresses)
-            .notes(dropped.map(|at| format!("{} dropped {} packets", case.name_of(at), at.link.dropped)))
+            .notes(dropped.map(|at| format!("{} dropped {} packets", cx.name_of(at), at.link.dropped)))
             .notes(self.gaps(hop.at.site))
-            .with_fix(unknown_cause(&case.name(hop.at.site)))
+            .with_fix(unknown_cause(&cx.name(hop.at.site)))
     }
 
     /// Returns the parts of the firewall of `site` that could not be traced.
     fn gaps(&self, site: &Site) -> Vec<String> {
-        self.round.states.get(site).map(|state| state.gaps.clone()).unwrap_or_default()
+        self.capture.states.get(site).map(|state| state.gaps.clone()).unwrap_or_default()
     }
 
     /// Returns what to call the packet.
@@ -244,7 +247,7 @@ fn unknown_cause(name: &str) -> String {
 /// frames.
 pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
     let at = reply.trail.first()?.at;
-    if let Some(step) = interface::chain(reply, at).or_else(|| address::duplicate(reply.case, reply.round, reply.from))
+    if let Some(step) = interface::chain(reply, at).or_else(|| address::duplicate(reply.cx, reply.capture, reply.from))
     {
         return Some(step);
     }
@@ -256,7 +259,7 @@ pub(crate) fn beyond_simulation(reply: &Leg<'_>) -> Option<Step> {
     // The interface of an exposed address has no prefix.
     let is_neighbor =
         at.link.addresses.iter().chain(&reply.from.endpoint()?.addresses).any(|own| own.contains(&destination));
-    if is_neighbor && handoff.is_vacant(reply.case) { Some(neighbor::unanswered(reply, &handoff)) } else { None }
+    if is_neighbor && handoff.is_vacant(reply.cx) { Some(neighbor::unanswered(reply, &handoff)) } else { None }
 }
 
 /// Returns whether the hop hands the packet to its namespace, and not to a bridge or a tunnel.

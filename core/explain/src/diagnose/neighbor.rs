@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use model::MacAddr;
 
 use super::{Leg, bridge, control, firewall, forwarding, host_access, routing, subnet, switch, vlan};
+use crate::capture::{Hop, Interface};
 use crate::inventory::Site;
 use crate::observation::{Class, Route, Space, Traced};
 use crate::query::{Action, Outcome};
-use crate::round::{Hop, Interface};
 use crate::trail::{self, Handoff};
 use crate::{Cause, Step, StepKind, narrate, step};
 
@@ -18,7 +18,7 @@ fn handoffs<'a>(leg: &Leg<'a>) -> impl Iterator<Item = (usize, Handoff<'a>)> {
     (0..leg.trail.len())
         .rev()
         .filter_map(move |index| {
-            let handoff = Handoff::observed(leg.case, leg.round, leg.trail, index)?;
+            let handoff = Handoff::observed(leg.cx, leg.capture, leg.trail, index)?;
             Some((index, handoff))
         })
         .filter(|(_, handoff)| !handoff.at.link.no_arp)
@@ -27,16 +27,15 @@ fn handoffs<'a>(leg: &Leg<'a>) -> impl Iterator<Item = (usize, Handoff<'a>)> {
 /// Returns the watched interface that has the next hop's address. Hosts reuse the addresses of their local bridges.
 fn owner<'a>(leg: &Leg<'a>, handoff: &Handoff<'_>) -> Option<Interface<'a>> {
     let next_hop = handoff.next_hop();
-    let owners = || leg.round.interfaces().filter(|at| at.has(next_hop));
+    let owners = || leg.capture.interfaces().filter(|at| at.has(next_hop));
     if let Some(local) = owners().find(|at| at.site.host == handoff.at.site.host) {
         return Some(local);
     }
-    owners()
-        .find(|at| Some(at.site) == leg.to.site.as_ref() || leg.case.inventory.vtep(&at.site.host) == Some(next_hop))
+    owners().find(|at| Some(at.site) == leg.to.site.as_ref() || leg.cx.inventory.vtep(&at.site.host) == Some(next_hop))
 }
 
 fn answers(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Vec<MacAddr>> {
-    let owners = leg.case.solicit(handoff.at, &[handoff.next_hop()])?;
+    let owners = leg.cx.solicit(handoff.at, &[handoff.next_hop()])?;
     Some(owners.into_iter().map(|(_, mac)| mac).collect())
 }
 
@@ -47,7 +46,7 @@ pub(super) fn wrong_mac(leg: &Leg<'_>) -> Option<Step> {
 
 /// Checks the destination MAC address of the hop at `index`.
 fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let used = handoff.mac?;
     let next_hop = handoff.next_hop();
     let at = handoff.at;
@@ -61,8 +60,8 @@ fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> 
 
     let answers = answers(leg, &handoff)?;
     let right = known.or(answers.iter().copied().find(|mac| *mac != used))?;
-    let fail = |cause, summary: String| Step::failed(StepKind::Neighbor, cause, case.place_of(at), summary);
-    if answers.contains(&used) && (at.link.kind != "veth" || leg.round.is_uplink(at)) {
+    let fail = |cause, summary: String| Step::failed(StepKind::Neighbor, cause, cx.place_of(at), summary);
+    if answers.contains(&used) && (at.link.kind != "veth" || leg.capture.is_uplink(at)) {
         // A host answers for all of its addresses on each of its interfaces.
         if is_accepted {
             return None;
@@ -71,10 +70,10 @@ fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> 
         return Some(step.with_fix(format!("Find the device {used} and change its address")));
     }
 
-    let entries = case.entries(at.site, Action::Neighbors(next_hop)).unwrap_or_default();
+    let entries = cx.entries(at.site, Action::Neighbors(next_hop)).unwrap_or_default();
     let is_permanent = entries.iter().any(|entry| entry.link == at.link.index && entry.permanent);
     let summary =
-        format!("{} sends packets for {next_hop} to {used}, but that address is at {right}", case.name(at.site));
+        format!("{} sends packets for {next_hop} to {used}, but that address is at {right}", cx.name(at.site));
     let step = fail(Cause::WrongNeighbor, summary);
     if answers.contains(&used) {
         let fix = "Run `trunkline check` on that host";
@@ -88,7 +87,7 @@ fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> 
         Some(mac) => format!("ip neigh replace {next_hop} lladdr {mac} dev {link} nud permanent"),
         None => format!("ip neigh del {next_hop} dev {link}"),
     };
-    Some(step.note(note).with_fix(case.run_at(at, &command)))
+    Some(step.note(note).with_fix(cx.run_at(at, &command)))
 }
 
 /// Reports that the neighbor to which the packet was last sent no longer answers.
@@ -103,7 +102,7 @@ pub(super) fn silent(leg: &Leg<'_>) -> Option<Step> {
 
 /// Examines why the next hop does not answer.
 pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
-    let case = leg.case;
+    let cx = leg.cx;
     let at = handoff.at;
     let next_hop = handoff.next_hop();
 
@@ -122,18 +121,17 @@ pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
         Some(_) => (Cause::GatewayUnreachable, format!("Gateway {next_hop}")),
         None => (Cause::NeighborUnreachable, next_hop.to_string()),
     };
-    let requests = trail::of_class(leg.round, Some(at.site), Class::Solicit(next_hop));
-    let summary = format!("{subject} does not answer {protocol} on {}", case.name_of(at));
-    let step = Step::failed(StepKind::Neighbor, cause, case.place_of(at), summary).notes(
-        requests.last().map(|hop| format!("The request for it was last seen {}", narrate::position(case, *hop))),
-    );
+    let requests = trail::of_class(leg.capture, Some(at.site), Class::Solicit(next_hop));
+    let summary = format!("{subject} does not answer {protocol} on {}", cx.name_of(at));
+    let step = Step::failed(StepKind::Neighbor, cause, cx.place_of(at), summary)
+        .notes(requests.last().map(|hop| format!("The request for it was last seen {}", narrate::position(cx, *hop))));
 
     if let Some(target) = owner(leg, handoff)
         && target.site.host == at.site.host
     {
         return step
-            .note(format!("The address belongs to {}", case.name_of(target)))
-            .with_fix(format!("Check the routes and ARP settings of {}", case.name(target.site)));
+            .note(format!("The address belongs to {}", cx.name_of(target)))
+            .with_fix(format!("Check the routes and ARP settings of {}", cx.name(target.site)));
     }
 
     let router = other_router(leg, handoff);
@@ -150,14 +148,14 @@ pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
     let address = step::list(parent.link.addresses.iter().take(1));
     let fix =
         format!("If the router is {router}, correct the gateway in the network's settings or the container's routes");
-    step.note(format!("The gateway on {} is {router} ({address})", case.name_of(parent))).with_fix(fix)
+    step.note(format!("The gateway on {} is {router} ({address})", cx.name_of(parent))).with_fix(fix)
 }
 
 /// Returns the parent interface and its default gateway, unless that is the next hop.
 pub(super) fn other_router<'a>(leg: &Leg<'a>, handoff: &Handoff<'_>) -> Option<(Interface<'a>, IpAddr)> {
     let next_hop = handoff.next_hop();
-    let parent = leg.round.lower(handoff.at)?;
-    match leg.case.default_route(parent.site, next_hop.is_ipv6())? {
+    let parent = leg.capture.lower(handoff.at)?;
+    match leg.cx.default_route(parent.site, next_hop.is_ipv6())? {
         Route::Via { link, gateway: Some(router), .. } if link == parent.link.index && router != next_hop => {
             Some((parent, router))
         }
@@ -167,9 +165,9 @@ pub(super) fn other_router<'a>(leg: &Leg<'a>, handoff: &Handoff<'_>) -> Option<(
 
 /// Follows the request for the next hop's address, and the answer, as far as they were seen.
 fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let next_hop = handoff.next_hop();
-    let asked = trail::follow(leg.round, Some(handoff.at.site), |seen| {
+    let asked = trail::follow(leg.capture, Some(handoff.at.site), |seen| {
         seen.class == Class::Solicit(next_hop)
             && seen.macs.is_some_and(|(source, _)| Some(source) == handoff.at.link.mac)
     });
@@ -177,7 +175,7 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
 
     let target = owner(leg, handoff);
     if let Some(target) = target
-        && leg.round.hops_of(Class::Solicit(next_hop)).any(|hop| hop.at.is(target))
+        && leg.capture.hops_of(Class::Solicit(next_hop)).any(|hop| hop.at.is(target))
     {
         return follow_answer(leg, handoff, target, last);
     }
@@ -189,7 +187,7 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         {
             return Some(step);
         }
-        let is_dropped_here = last.seen.outgoing && !leg.round.is_uplink(last.at);
+        let is_dropped_here = last.seen.outgoing && !leg.capture.is_uplink(last.at);
         return if is_dropped_here { request.indirect_evidence() } else { None };
     };
 
@@ -201,13 +199,13 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         return bridge::forward_to(&request, *arrival, mac).or_else(|| firewall::counted(leg, last.at.site));
     }
 
-    let settings = &case.inventory.network(network)?.settings;
+    let settings = &cx.inventory.network(network)?.settings;
     if !settings.driver.has_stored_peers() || settings.floating_ips.contains(&next_hop) {
         return request.after(last);
     }
 
     // The VXLAN device answers for the endpoints on other hosts from its own neighbor table.
-    let entries = case.entries(last.at.site, Action::Neighbors(next_hop))?;
+    let entries = cx.entries(last.at.site, Action::Neighbors(next_hop))?;
     if entries.iter().any(|entry| entry.mac.is_some()) {
         return None;
     }
@@ -216,8 +214,8 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         return Some(step);
     }
 
-    let summary = format!("{} has no neighbor entry for {next_hop}", case.name_of(last.at));
-    let step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, case.place_of(last.at), summary);
+    let summary = format!("{} has no neighbor entry for {next_hop}", cx.name_of(last.at));
+    let step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, cx.place_of(last.at), summary);
     Some(match leg.to.endpoint() {
         Some(_) => {
             step.defer_to_check("Run `trunkline check` on that host, which may not have learned of the container")
@@ -228,27 +226,27 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
 
 /// Reports a destination in an overlay's subnet that no container has, but that the host reaches through a router.
 fn hidden_machine(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let address = handoff.destination;
     let subnet = handoff.at.link.addresses.iter().find(|own| own.contains(&address))?.trunc();
-    let route = Handoff::toward(case, leg.round, &Site::host(&handoff.at.site.host), address)?;
+    let route = Handoff::toward(cx, leg.capture, &Site::host(&handoff.at.site.host), address)?;
     let router = route.gateway?;
     if control::probe_from_host(leg)? != Outcome::Completed {
         return None;
     }
 
-    let place = case.place_of(handoff.at);
+    let place = cx.place_of(handoff.at);
     let network = place.network.clone()?;
     let summary = format!("The subnet {subnet} of overlay {network} hides the machine at {address}");
     let step = Step::failed(StepKind::Route, Cause::WrongRoute, place, summary)
-        .note(format!("No container has this address, but {} reaches it through {router}", case.name(route.at.site)));
+        .note(format!("No container has this address, but {} reaches it through {router}", cx.name(route.at.site)));
     Some(step.with_fix(format!("Recreate {network} with a subnet that your other networks do not use")))
 }
 
 /// Examines why no answer came back, although `target` received the `request` for its address.
 fn follow_answer(leg: &Leg<'_>, handoff: &Handoff<'_>, target: Interface<'_>, request: Hop<'_>) -> Option<Step> {
     let next_hop = handoff.next_hop();
-    let answer = trail::follow(leg.round, Some(target.site), |seen| {
+    let answer = trail::follow(leg.capture, Some(target.site), |seen| {
         seen.class == Class::Advert(next_hop) && seen.macs.is_some_and(|(_, to)| Some(to) == handoff.at.link.mac)
     });
     let Some(&hop) = answer.last() else {
@@ -268,7 +266,7 @@ fn follow_answer(leg: &Leg<'_>, handoff: &Handoff<'_>, target: Interface<'_>, re
 
 /// Reports a setting that keeps `target` from answering for `address`.
 fn ignores_requests(leg: &Leg<'_>, target: Interface<'_>, address: IpAddr) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let name = &target.link.name;
     let (note, command) = if target.link.no_arp {
         ("ARP is turned off on the interface".to_owned(), format!("ip link set {name} arp on"))
@@ -279,7 +277,7 @@ fn ignores_requests(leg: &Leg<'_>, target: Interface<'_>, address: IpAddr) -> Op
         return None;
     };
 
-    let summary = format!("{} receives the requests for {address}, but does not answer", case.name_of(target));
-    let step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, case.place_of(target), summary);
-    Some(step.note(note).with_fix(case.run_at(target, &command)))
+    let summary = format!("{} receives the requests for {address}, but does not answer", cx.name_of(target));
+    let step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, cx.place_of(target), summary);
+    Some(step.note(note).with_fix(cx.run_at(target, &command)))
 }

@@ -3,21 +3,21 @@
 use model::Runtime;
 
 use super::{Leg, forwarding, interface, routing};
+use crate::capture::Interface;
 use crate::observation::{Flow, Route, Space};
-use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Protocol, Step, StepKind, narrate, trail};
 
 /// Reports a host that translates the request to an address on one of its bridges, but does not route it there.
 pub(super) fn misrouted(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = leg.to.site.as_ref().filter(|site| site.space == Space::Host)?;
-    let (_, target) = forwarding::translation(leg, leg.round.states.get(site)?)?;
+    let (_, target) = forwarding::translation(leg, leg.capture.states.get(site)?)?;
     let has_target = |at: &Interface<'_>| {
         let has_subnet = at.link.addresses.iter().any(|own| own.contains(&target.ip()));
         has_subnet && forwarding::is_local_bridge(leg, *at)
     };
-    let bridge = leg.round.interfaces_in(site).filter(has_target).max_by_key(|at| at.link.carrier)?;
+    let bridge = leg.capture.interfaces_in(site).filter(has_target).max_by_key(|at| at.link.carrier)?;
     if leg.trail.iter().any(|hop| hop.seen.outgoing && has_target(&hop.at)) {
         return None;
     }
@@ -28,56 +28,56 @@ pub(super) fn misrouted(leg: &Leg<'_>) -> Option<Step> {
 
     let arrival = leg.trail.iter().rfind(|hop| hop.at.site == site && !hop.seen.outgoing);
     let input = arrival.map(|hop| hop.at.master().unwrap_or(hop.at).link.index);
-    let sent = arrival.map_or(leg.flow, |hop| trail::flow_of(leg.round, hop.seen, hop.seen));
+    let sent = arrival.map_or(leg.flow, |hop| trail::flow_of(leg.capture, hop.seen, hop.seen));
     let flow = Flow { destination: target, ..sent };
 
     // For a packet that has arrived, the lookup also fails if forwarding is off, which `routing::receive` tells apart.
-    let route = case.route(site, flow, input)?;
+    let route = cx.route(site, flow, input)?;
     if input.is_none() && matches!(route, Route::Missing | Route::Rejected(_)) {
         return Some(routing::no_route(leg, site, target.ip(), &route));
     }
 
-    let taken = Handoff::predict(case, leg.round, site, flow, input).filter(|taken| !has_target(&taken.at))?;
+    let taken = Handoff::predict(cx, leg.capture, site, flow, input).filter(|taken| !has_target(&taken.at))?;
     routing::off_subnet(leg, bridge, &taken)
 }
 
 /// Reports that `rp_filter` on the interface `at` discards a `flow` that would leave through the interface with the
 /// index `output`. The kernel checks the route of the reply, so a rule about the container's address counts too.
 pub(super) fn reply_route(leg: &Leg<'_>, at: Interface<'_>, flow: Flow, output: u32) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let client = flow.source.filter(|source| source.is_ipv4() && at.link.rp_filter != 0)?;
     // A lookup that fails this check gives no answer or, in newer kernels, the same error as a blackhole route.
     let is_ambiguous = |route: &Route| matches!(route, Route::Rejected(kind) if kind == "blackhole");
-    if case.route(at.site, flow, Some(at.link.index)).is_some_and(|route| !is_ambiguous(&route)) {
+    if cx.route(at.site, flow, Some(at.link.index)).is_some_and(|route| !is_ambiguous(&route)) {
         return None;
     }
 
     let server = flow.destination.ip();
     let reply =
         Flow { source: Some(server), mark: flow.destination.port(), destination: (client, flow.mark).into(), ..flow };
-    let route = case.route(at.site, reply, Some(output)).filter(|route| !is_ambiguous(route))?;
+    let route = cx.route(at.site, reply, Some(output)).filter(|route| !is_ambiguous(route))?;
     if matches!(route, Route::Missing | Route::Rejected(_)) {
         let note = format!("That applies to the replies from {server}, so reverse path filtering discards the request");
         return Some(routing::no_route(leg, at.site, client, &route).note(note));
     }
 
-    let taken = Handoff::predict(case, leg.round, at.site, reply, Some(output))?;
+    let taken = Handoff::predict(cx, leg.capture, at.site, reply, Some(output))?;
     if at.link.rp_filter != 1 || taken.at.is(at) {
         return None;
     }
-    let summary = format!("Reverse path filtering on {} discards packets from {client}", case.name_of(at));
-    let loosen = case.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
-    let step = Step::failed(StepKind::Route, Cause::ReversePathFilter, case.place_of(at), summary)
+    let summary = format!("Reverse path filtering on {} discards packets from {client}", cx.name_of(at));
+    let loosen = cx.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
+    let step = Step::failed(StepKind::Route, Cause::ReversePathFilter, cx.place_of(at), summary)
         .note(format!("rp_filter is 1 (strict), and the route back from {server} is {}", narrate::route_text(&taken)));
     Some(step.with_fix(format!("{loosen}, or correct the routing rule")))
 }
 
 /// Reports a request that has entered a container whose runtime could not be asked for it.
 pub(super) fn unknown_container(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
-    let hop = *leg.trail.last().filter(|hop| hop.seen.outgoing && leg.round.is_uplink(hop.at))?;
+    let cx = leg.cx;
+    let hop = *leg.trail.last().filter(|hop| hop.seen.outgoing && leg.capture.is_uplink(hop.at))?;
     let bridge = &hop.at.master()?.link.name;
-    let unknown = case.unknown_runtime()?;
+    let unknown = cx.unknown_runtime()?;
     let is_its_bridge = match unknown.silence.runtime() {
         Runtime::Docker => bridge.starts_with("docker") || bridge.starts_with("br-"),
         _ => bridge.starts_with("podman"),
@@ -89,6 +89,6 @@ pub(super) fn unknown_container(leg: &Leg<'_>) -> Option<Step> {
 
     let target = narrate::socket(hop.seen.destination);
     let summary = format!("The request was last seen entering the container at {target}, which could not be inspected");
-    let step = Step::failed(StepKind::Socket, Cause::NotInspected, case.place_of(hop.at), summary);
+    let step = Step::failed(StepKind::Socket, Cause::NotInspected, cx.place_of(hop.at), summary);
     Some(step.note(unknown.problem()).with_fix(unknown.fix()))
 }

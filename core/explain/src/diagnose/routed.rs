@@ -6,10 +6,10 @@ use ipnet::IpNet;
 use plan::routed::Uplink;
 
 use super::{Leg, control, interface, neighbor, switch};
-use crate::inventory::Side;
+use crate::capture::Interface;
+use crate::inventory::PathEnd;
 use crate::observation::Route;
 use crate::query::{Action, Answer};
-use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Place, Step, StepKind};
 
@@ -22,26 +22,26 @@ struct Routed<'a> {
 }
 
 impl<'a> Routed<'a> {
-    /// Returns `None` unless `side` has `own` on a routed interface, and `peer` is beyond its parent.
-    fn find(leg: &Leg<'a>, side: &Side<'_>, own: IpAddr, peer: IpAddr) -> Option<Self> {
-        let at = leg.round.interfaces_in(side.site.as_ref()?).find(|at| at.has(own))?;
+    /// Returns `None` unless `end` has `own` on a routed interface, and `peer` is beyond its parent.
+    fn find(leg: &Leg<'a>, end: &PathEnd<'_>, own: IpAddr, peer: IpAddr) -> Option<Self> {
+        let at = leg.capture.interfaces_in(end.site.as_ref()?).find(|at| at.has(own))?;
         if at.link.kind != "ipvlan" || !at.link.no_arp {
             return None;
         }
 
-        let parent = leg.round.lower(at)?;
+        let parent = leg.capture.lower(at)?;
         let address = *at.link.addresses.iter().find(|address| address.addr() == own)?;
-        let mut owners = leg.round.interfaces().filter(|other| other.has(peer));
-        let is_sibling = owners.any(|other| leg.round.lower(other).is_some_and(|lower| lower.is(parent)));
+        let mut owners = leg.capture.interfaces().filter(|other| other.has(peer));
+        let is_sibling = owners.any(|other| leg.capture.lower(other).is_some_and(|lower| lower.is(parent)));
         // A route would not help with an unused address in the container's subnet, or with the network's DNS server.
         let is_on_lan = parent.link.addresses.iter().any(|own| own.contains(&peer));
         let is_unused = address.contains(&peer) && !is_on_lan && leg.to.endpoint().is_none();
-        let is_local = leg.case.route_to(parent.site, peer) == Some(Route::Local);
+        let is_local = leg.cx.route_to(parent.site, peer) == Some(Route::Local);
         if is_sibling || is_unused || is_local || leg.to.is_private_server {
             return None;
         }
 
-        let Answer::Routes(routes) = leg.case.act(parent.site, Action::RoutesTo(peer))? else { return None };
+        let Answer::Routes(routes) = leg.cx.act(parent.site, Action::RoutesTo(peer))? else { return None };
         let uplink = Uplink {
             name: parent.link.name.clone(),
             index: Some(parent.link.index),
@@ -73,10 +73,10 @@ pub(super) fn lost(leg: &Leg<'_>) -> Option<Step> {
     unusable_parent(leg, leg.to, &receiver)
 }
 
-/// Reports a parent on which the host cannot route between the container of `side` and its peer.
-fn unusable_parent(leg: &Leg<'_>, side: &Side<'_>, routed: &Routed<'_>) -> Option<Step> {
-    let case = leg.case;
-    let name = &side.name;
+/// Reports a parent on which the host cannot route between the container of `end` and its peer.
+fn unusable_parent(leg: &Leg<'_>, end: &PathEnd<'_>, routed: &Routed<'_>) -> Option<Step> {
+    let cx = leg.cx;
+    let name = &end.name;
     let parent = routed.parent;
     if let Some(step) = interface::chain(leg, parent) {
         return Some(step);
@@ -84,30 +84,30 @@ fn unusable_parent(leg: &Leg<'_>, side: &Side<'_>, routed: &Routed<'_>) -> Optio
 
     if interface::stack_below(leg, parent).iter().any(|at| at.link.kind == "dummy") {
         let summary = format!("The network of {name} is on a dummy interface, so it connects only its own containers");
-        let step = Step::failed(StepKind::Route, Cause::Isolated, case.place_of(parent), summary);
+        let step = Step::failed(StepKind::Route, Cause::Isolated, cx.place_of(parent), summary);
         return Some(step.with_fix(format!("Connect {name} to a network whose parent leads to {}", routed.peer)));
     }
 
     let lack = routed.uplink.lack_toward(routed.peer)?;
-    let summary = format!("{} has {}", case.name(parent.site), lack.what);
+    let summary = format!("{} has {}", cx.name(parent.site), lack.what);
     let route = routed.uplink.return_route(routed.address);
-    let step = Step::failed(StepKind::Route, Cause::NoRoute, case.place_of(parent), summary)
+    let step = Step::failed(StepKind::Route, Cause::NoRoute, cx.place_of(parent), summary)
         .note(format!("In ipvlan's L3 modes, the host routes for {name} through that interface"));
-    Some(step.with_fix(format!("{}, and give the router {route}", case.run_at(parent, &lack.command))))
+    Some(step.with_fix(format!("{}, and give the router {route}", cx.run_at(parent, &lack.command))))
 }
 
 /// Reports that the host's next hop answers nobody, or only the host.
 fn silent_next_hop(leg: &Leg<'_>, routed: &Routed<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let gateway = routed.uplink.route_to(routed.peer)?.via;
     let handoff = Handoff { at: routed.parent, destination: routed.peer, gateway, table: None, mac: None };
     let next_hop = handoff.next_hop();
-    if case.solicit(routed.parent, &[next_hop])?.is_empty() {
+    if cx.solicit(routed.parent, &[next_hop])?.is_empty() {
         return Some(neighbor::unanswered(leg, &handoff));
     }
 
     // A request or an error that has reached the container proves that there is a route to it.
-    let has_left = leg.trail.last().is_some_and(|hop| leg.round.is_uplink(hop.at));
+    let has_left = leg.trail.last().is_some_and(|hop| leg.capture.is_uplink(hop.at));
     if !has_left || leg.direction == Direction::Reply || switch::rejection(leg).is_some() {
         return None;
     }
@@ -115,7 +115,7 @@ fn silent_next_hop(leg: &Leg<'_>, routed: &Routed<'_>) -> Option<Step> {
         return None;
     }
 
-    let host = case.name(routed.parent.site);
+    let host = cx.name(routed.parent.site);
     let own = routed.address.addr();
     let summary = format!("{next_hop} answers the pings of {host}, but not those of {} at {own}", leg.from.name);
     let route = routed.uplink.return_route(routed.address);

@@ -5,29 +5,29 @@ use std::net::{IpAddr, SocketAddr};
 use model::view::{EndpointView, NetworkView};
 
 use super::{Leg, asymmetry, firewall, forwarding, interface, neighbor, published, socket};
+use crate::capture::{Hop, Interface};
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Route, Space, Traced};
 use crate::query::Action;
-use crate::round::{Hop, Interface};
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Step, StepKind, narrate, trail};
 
 /// Reports a route that leads elsewhere although the destination is on one of the sender's own subnets.
 pub(super) fn detour(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = leg.origin?;
     let destination = leg.flow.destination.ip();
 
     let mut subnets = leg.from.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
     let own = subnets.find(|own| own.contains(&destination) && own.addr() != destination)?;
-    let expected = leg.round.interfaces_in(site).find(|at| at.has(own.addr()))?;
-    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
+    let expected = leg.capture.interfaces_in(site).find(|at| at.has(own.addr()))?;
+    let taken = Handoff::predict(cx, leg.capture, site, leg.flow, None)?;
     off_subnet(leg, expected, &taken)
 }
 
 /// Reports a route that does not lead straight to `expected`, although that interface has the destination's subnet.
 pub(super) fn off_subnet(leg: &Leg<'_>, expected: Interface<'_>, taken: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let destination = taken.destination;
     let link = &expected.link.name;
     let subnet = expected.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
@@ -35,7 +35,7 @@ pub(super) fn off_subnet(leg: &Leg<'_>, expected: Interface<'_>, taken: &Handoff
         return None;
     }
 
-    let summary = format!("{} routes {destination} away from its subnet {subnet} on {link}", case.name(expected.site));
+    let summary = format!("{} routes {destination} away from its subnet {subnet} on {link}", cx.name(expected.site));
     let route = match taken.table {
         // The table hides the bridge's other containers too.
         Some(table) if expected.link.kind == "bridge" => format!("{subnet} dev {link} table {table}"),
@@ -43,9 +43,9 @@ pub(super) fn off_subnet(leg: &Leg<'_>, expected: Interface<'_>, taken: &Handoff
         None => format!("{destination} dev {link}"),
     };
     Some(
-        Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
+        Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary)
             .note(format!("The route is {}", narrate::route_text(taken)))
-            .with_fix(case.run_at(expected, &format!("ip route replace {route}"))),
+            .with_fix(cx.run_at(expected, &format!("ip route replace {route}"))),
     )
 }
 
@@ -55,14 +55,14 @@ pub(super) fn bypasses_nat(leg: &Leg<'_>) -> Option<Step> {
         return None;
     }
 
-    let case = leg.case;
+    let cx = leg.cx;
     let site = leg.origin?;
-    let request = leg.round.hops_of(Class::Request).find(|hop| hop.at.site == site && !hop.seen.outgoing)?;
-    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
+    let request = leg.capture.hops_of(Class::Request).find(|hop| hop.at.site == site && !hop.seen.outgoing)?;
+    let taken = Handoff::predict(cx, leg.capture, site, leg.flow, None)?;
 
     let name = &leg.from.name;
     let target = request.seen.destination;
-    let published = leg.round.flow.destination;
+    let published = leg.capture.flow.destination;
     let own = taken.at.link.addresses.iter().find(|own| own.addr().is_ipv4() == target.is_ipv4())?.addr();
     if target.ip() == published.ip() || !taken.at.shares_parent() || taken.at.is(request.at) {
         return None;
@@ -71,7 +71,7 @@ pub(super) fn bypasses_nat(leg: &Leg<'_>) -> Option<Step> {
     let summary = format!("{name} replies through {}, which bypasses the NAT of {published}", taken.at.link.name);
     let direct = SocketAddr::new(own, target.port());
     let route = narrate::route_text(&taken);
-    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary)
         .note(format!("The request arrived on {}, but the route back is {route}", request.at.link.name))
         .with_fix(format!("Connect to {direct}, the address of {name} on the LAN, instead of the published port"));
     Some(step)
@@ -92,7 +92,7 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
     let is_own_host = site.space == Space::Host && site.host == endpoint.host && endpoint.egress.is_some();
     let is_addressed = is_assigned(endpoint, leg.flow.destination.ip());
     let enters = leg.trail.iter().any(|hop| hop.at.site.space == Space::Overlay(endpoint.network_id.clone()));
-    let inventory = leg.case.inventory;
+    let inventory = leg.cx.inventory;
     let id = &endpoint.network_id;
     let is_separate = inventory.is_overlay(id) && !leg.from.is_on(id) && !inventory.has_host_access(leg.from, id);
     if !is_separate || !is_addressed || is_own_host || enters {
@@ -100,7 +100,7 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
     }
 
     let summary = format!("{from} is not connected to overlay {network}, which {to} is on");
-    let step = Step::failed(StepKind::Route, Cause::Isolated, leg.case.place(site), summary);
+    let step = Step::failed(StepKind::Route, Cause::Isolated, leg.cx.place(site), summary);
     let publish = format!("publish the port of {to} and use its host's address");
     let fix = if site.space != Space::Host {
         format!("Connect both to one network, or {publish}")
@@ -108,7 +108,7 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
         let fix = format!("Run `trunkline check` on {from}, and see its auto_host_access setting");
         return Some(step.defer_to_check(fix));
     } else {
-        format!("Either {publish}, or enable host access. {}", leg.case.set_option(network, "host_access", "true"))
+        format!("Either {publish}, or enable host access. {}", leg.cx.set_option(network, "host_access", "true"))
     };
     Some(step.with_fix(fix))
 }
@@ -119,7 +119,7 @@ fn is_assigned(endpoint: &EndpointView, address: IpAddr) -> bool {
 
 /// Returns the first of the sender's networks whose `via` address no container has, and that address.
 fn unassigned_gateway<'a>(leg: &Leg<'a>) -> Option<(&'a NetworkView, IpAddr)> {
-    let inventory = leg.case.inventory;
+    let inventory = leg.cx.inventory;
     for endpoint in &leg.from.endpoints {
         let Some(network) = inventory.network(&endpoint.network_id) else { continue };
         // An overlay with `remote` or `group` does not know the containers on other hosts.
@@ -140,17 +140,17 @@ fn unassigned_gateway<'a>(leg: &Leg<'a>) -> Option<(&'a NetworkView, IpAddr)> {
 
 /// Reports a route through a network's `via` address, if no container has that address.
 pub(super) fn missing_gateway(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let (network, via) = unassigned_gateway(leg)?;
     let origin = leg.origin?;
 
-    let taken = Handoff::predict(case, leg.round, origin, leg.flow, None)?;
+    let taken = Handoff::predict(cx, leg.capture, origin, leg.flow, None)?;
     if taken.gateway != Some(via) {
         return None;
     }
 
     let summary = format!("No container has {via}, the gateway of network {}", network.name);
-    let step = Step::failed(StepKind::Neighbor, Cause::GatewayUnreachable, case.place_of(taken.at), summary);
+    let step = Step::failed(StepKind::Neighbor, Cause::GatewayUnreachable, cx.place_of(taken.at), summary);
     Some(step.with_fix("Start the gateway container with this address"))
 }
 
@@ -163,29 +163,29 @@ pub(super) fn redirected(leg: &Leg<'_>) -> Option<Step> {
         return None;
     }
 
-    let name = leg.case.name(hop.at.site);
+    let name = leg.cx.name(hop.at.site);
     let actual = hop.seen.destination.ip();
     let summary = format!("A NAT rule in {name} redirects the request for {wanted} to {actual}");
-    let fix = format!("{}, and delete the rule", leg.case.run_at(hop.at, "nft list ruleset | grep -i dnat"));
-    Some(Step::failed(StepKind::Nat, Cause::WrongRoute, leg.case.place(hop.at.site), summary).with_fix(fix))
+    let fix = format!("{}, and delete the rule", leg.cx.run_at(hop.at, "nft list ruleset | grep -i dnat"));
+    Some(Step::failed(StepKind::Nat, Cause::WrongRoute, leg.cx.place(hop.at.site), summary).with_fix(fix))
 }
 
 /// Examines why `site` did not send a packet. `input` is the interface on which a forwarded packet arrived.
 pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let destination = flow.destination.ip();
-    match case.route(site, flow, input)? {
+    match cx.route(site, flow, input)? {
         Route::Local => {
-            let loopback = leg.round.interfaces_in(site).find(|at| at.link.kind == "loopback")?;
+            let loopback = leg.capture.interfaces_in(site).find(|at| at.link.kind == "loopback")?;
             interface::chain(leg, loopback)
         }
         Route::Via { .. } => {
-            let handoff = Handoff::predict(case, leg.round, site, flow, input)?;
-            let entries = case.entries(site, Action::Neighbors(handoff.next_hop()))?;
+            let handoff = Handoff::predict(cx, leg.capture, site, flow, input)?;
+            let entries = cx.entries(site, Action::Neighbors(handoff.next_hop()))?;
             let is_unresolved = match entries.iter().find(|entry| entry.link == handoff.at.link.index) {
                 Some(entry) => entry.mac.is_none(),
                 // The kernel may already have removed a failed entry.
-                None => leg.round.hops_of(Class::Solicit(handoff.next_hop())).any(|hop| hop.at.is(handoff.at)),
+                None => leg.capture.hops_of(Class::Solicit(handoff.next_hop())).any(|hop| hop.at.is(handoff.at)),
             };
 
             let found = forwarding::covered_by(leg, &handoff).or_else(|| interface::chain(leg, handoff.at));
@@ -200,21 +200,21 @@ pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -
 }
 
 pub(super) fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> Step {
-    let case = leg.case;
-    let name = leg.case.name(site);
-    let path = leg.round.states.get(site).map_or("", |state| &state.path);
-    let fail = |summary: String| Step::failed(StepKind::Route, Cause::NoRoute, case.place(site), summary);
+    let cx = leg.cx;
+    let name = leg.cx.name(site);
+    let path = leg.capture.states.get(site).map_or("", |state| &state.path);
+    let fail = |summary: String| Step::failed(StepKind::Route, Cause::NoRoute, cx.place(site), summary);
     let ip = if destination.is_ipv4() { "ip" } else { "ip -6" };
 
     if let Route::Rejected(kind) = route {
-        let show = case.run_in(site, path, &format!("{ip} rule && {ip} route show table all"));
+        let show = cx.run_in(site, path, &format!("{ip} rule && {ip} route show table all"));
         return fail(format!("{name} has a route or rule of type {kind} for {destination}"))
             .with_fix(format!("Find the entry and delete it. {show}"));
     }
 
     let step = fail(format!("{name} has no route to {destination}"));
     let endpoints = if leg.from.site.as_ref() == Some(site) { &leg.from.endpoints[..] } else { &[] };
-    let mut networks = endpoints.iter().filter_map(|endpoint| case.inventory.network(&endpoint.network_id));
+    let mut networks = endpoints.iter().filter_map(|endpoint| cx.inventory.network(&endpoint.network_id));
     if let Some(network) = networks.find(|network| network.internal) {
         return step
             .note(format!("Network {} is internal, so it has no default route", network.name))
@@ -229,7 +229,7 @@ pub(super) fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &
             && let Some(gateway) = route.gateway
         {
             let command = format!("ip route add {} via {gateway}", route.destination);
-            return step.with_fix(case.run_in(site, path, &command));
+            return step.with_fix(cx.run_in(site, path, &command));
         }
     }
     step.with_fix(format!("Give {name} an address and a route for {destination}"))
@@ -237,15 +237,15 @@ pub(super) fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &
 
 /// Examines why a namespace neither forwarded nor answered a packet that it received.
 pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let at = hop.at;
     let destination = translated(leg, hop);
     let mac = hop.seen.macs.map(|(_, to)| to);
 
     let mut children = leg
-        .round
+        .capture
         .interfaces()
-        .filter(|child| child.shares_parent() && leg.round.lower(*child).is_some_and(|lower| lower.is(at)));
+        .filter(|child| child.shares_parent() && leg.capture.lower(*child).is_some_and(|lower| lower.is(at)));
     if let Some(child) = children.find(|child| child.has(destination.ip())) {
         return to_child(leg, child);
     }
@@ -258,15 +258,15 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     if let Some(step) = reverse_path(leg, at, hop.seen.source.ip()) {
         return Some(step);
     }
-    let route = case.route_to(at.site, destination.ip())?;
+    let route = cx.route_to(at.site, destination.ip())?;
     if route == Route::Local {
         return socket::deliver(leg, hop);
     }
 
     if destination != hop.seen.destination && socket::is_refused(leg, at.site) {
         let summary =
-            format!("{} does not forward port {} to {destination}", case.name(at.site), hop.seen.destination.port());
-        let step = Step::failed(StepKind::Nat, Cause::NatMissing, case.place(at.site), summary);
+            format!("{} does not forward port {} to {destination}", cx.name(at.site), hop.seen.destination.port());
+        let step = Step::failed(StepKind::Nat, Cause::NatMissing, cx.place(at.site), summary);
         return super::firewall::counted(leg, at.site)
             .or(Some(step.defer_to_check("Run `trunkline check` on that host")));
     }
@@ -276,12 +276,12 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
             SocketAddr::V4(_) => format!("net/ipv4/conf/{}/forwarding", at.link.name),
             SocketAddr::V6(_) => "net/ipv6/conf/all/forwarding".into(),
         };
-        let summary = format!("IP forwarding is disabled on {}", case.name_of(at));
-        let step = Step::failed(StepKind::Route, Cause::ForwardingDisabled, case.place_of(at), summary);
-        return Some(step.note(format!("{key} is 0")).with_fix(case.run_at(at, &format!("sysctl -w {key}=1"))));
+        let summary = format!("IP forwarding is disabled on {}", cx.name_of(at));
+        let step = Step::failed(StepKind::Route, Cause::ForwardingDisabled, cx.place_of(at), summary);
+        return Some(step.note(format!("{key} is 0")).with_fix(cx.run_at(at, &format!("sysctl -w {key}=1"))));
     }
 
-    let flow = Flow { destination, ..trail::flow_of(leg.round, hop.seen, hop.seen) };
+    let flow = Flow { destination, ..trail::flow_of(leg.capture, hop.seen, hop.seen) };
     if let Route::Via { link, .. } = route
         && leg.direction == Direction::Request
         && let Some(step) = published::reply_route(leg, at, flow, link)
@@ -300,8 +300,8 @@ fn to_child(leg: &Leg<'_>, child: Interface<'_>) -> Option<Step> {
         return interface::xdp(leg, child);
     }
 
-    let summary = format!("{} is in source mode, and does not list the sender", leg.case.name_of(child));
-    let step = Step::failed(StepKind::Interface, Cause::Isolated, leg.case.place_of(child), summary)
+    let summary = format!("{} is in source mode, and does not list the sender", leg.cx.name_of(child));
+    let step = Step::failed(StepKind::Interface, Cause::Isolated, leg.cx.place_of(child), summary)
         .with_fix("Add the sender's MAC address to the interface's list, or use a network in bridge mode");
     Some(step)
 }
@@ -322,9 +322,9 @@ fn expected_translation(leg: &Leg<'_>, hop: Hop<'_>) -> Option<SocketAddr> {
     }
 
     match leg.direction {
-        Direction::Request if leg.case.route_to(site, destination.ip()) != Some(Route::Local) => None,
+        Direction::Request if leg.cx.route_to(site, destination.ip()) != Some(Route::Local) => None,
         Direction::Request => {
-            if let Some((_, to)) = leg.case.inventory.published(&site.host, leg.flow.protocol, destination) {
+            if let Some((_, to)) = leg.cx.inventory.published(&site.host, leg.flow.protocol, destination) {
                 return Some(to);
             }
             // A port can be published on one address only, such as 127.0.0.1.
@@ -339,7 +339,7 @@ fn expected_translation(leg: &Leg<'_>, hop: Hop<'_>) -> Option<SocketAddr> {
             Some(*to)
         }
         Direction::Reply => {
-            let mut requests = leg.round.hops_of(Class::Request);
+            let mut requests = leg.capture.hops_of(Class::Request);
             requests.find(|request| request.at.site == site).map(|request| request.seen.source)
         }
     }
@@ -351,10 +351,10 @@ pub(super) fn reverse_path(leg: &Leg<'_>, at: Interface<'_>, source: IpAddr) -> 
         return None;
     }
 
-    let case = leg.case;
-    let other = match case.route_to(at.site, source)? {
+    let cx = leg.cx;
+    let other = match cx.route_to(at.site, source)? {
         Route::Via { link, .. } if at.link.rp_filter == 1 && link != at.link.index => {
-            leg.round.interface(at.site, link)?
+            leg.capture.interface(at.site, link)?
         }
         Route::Via { .. } | Route::Local => return None,
         route => {
@@ -362,13 +362,13 @@ pub(super) fn reverse_path(leg: &Leg<'_>, at: Interface<'_>, source: IpAddr) -> 
         }
     };
 
-    let summary = format!("Reverse path filtering on {} discards packets from {source}", case.name_of(at));
-    let loosen = case.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
+    let summary = format!("Reverse path filtering on {} discards packets from {source}", cx.name_of(at));
+    let loosen = cx.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
     // The route is the mistake, and it would also lose the replies.
     let reroute =
-        Handoff::toward(case, leg.round, at.site, source).and_then(|taken| asymmetry::reroute(leg, at, &taken));
+        Handoff::toward(cx, leg.capture, at.site, source).and_then(|taken| asymmetry::reroute(leg, at, &taken));
     Some(
-        Step::failed(StepKind::Route, Cause::ReversePathFilter, case.place_of(at), summary)
+        Step::failed(StepKind::Route, Cause::ReversePathFilter, cx.place_of(at), summary)
             .note(format!("rp_filter is 1 (strict), and the route back to {source} uses {}", other.link.name))
             .with_fix(reroute.unwrap_or(format!("{loosen}, or correct the route"))),
     )

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use model::PortProtocol;
 
 use super::{Leg, Loss, control, firewall};
+use crate::capture::Hop;
 use crate::containers::ports::{self, Closed};
-use crate::inventory::{Side, Site};
+use crate::inventory::{PathEnd, Site};
 use crate::observation::{Class, Flow, IcmpError, Space};
-use crate::round::Hop;
 use crate::{Cause, Direction, Protocol, Status, Step, StepKind, step};
 
 /// The most listening sockets that a step lists as evidence.
@@ -17,7 +17,7 @@ const MAX_LISTED: usize = 8;
 /// Returns whether `site` responded to the probe with a reset or a "port unreachable" error of its own.
 pub(super) fn is_refused(leg: &Leg<'_>, site: &Site) -> bool {
     let mut refusals =
-        leg.round.hops().filter(|hop| matches!(hop.seen.class, Class::Reset | Class::Error(IcmpError::Port)));
+        leg.capture.hops().filter(|hop| matches!(hop.seen.class, Class::Reset | Class::Error(IcmpError::Port)));
     refusals.find(|hop| hop.at.site == site).is_some_and(|hop| hop.seen.outgoing)
 }
 
@@ -27,7 +27,7 @@ pub(super) fn deliver(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         return None;
     }
 
-    let case = leg.case;
+    let cx = leg.cx;
     let site = hop.at.site;
     let found = if leg.flow.protocol == Protocol::Icmp { echo(leg, hop) } else { listener(leg, hop) };
     if let Some(step) = found.or_else(|| reply(leg, hop)) {
@@ -48,12 +48,9 @@ pub(super) fn deliver(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         return Some(step);
     }
 
-    let summary = format!(
-        "The datagram reaches UDP port {} of {}, but nothing replies",
-        wanted(leg, hop).port(),
-        case.name(site)
-    );
-    let silent = Step::failed(StepKind::Socket, Cause::NoReply, case.place(site), summary)
+    let summary =
+        format!("The datagram reaches UDP port {} of {}, but nothing replies", wanted(leg, hop).port(), cx.name(site));
+    let silent = Step::failed(StepKind::Socket, Cause::NoReply, cx.place(site), summary)
         .with_status(Status::Unknown)
         .note("A socket is bound to the port. Most UDP services ignore an empty datagram")
         .with_fix("Test with the service's own client");
@@ -62,7 +59,7 @@ pub(super) fn deliver(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
 /// Returns the socket that the request is for. A tap sees it before the container translates a published port.
 fn wanted(leg: &Leg<'_>, hop: Hop<'_>) -> SocketAddr {
-    leg.case.inventory.socket_behind(leg.to, leg.flow.protocol, hop.seen.destination)
+    leg.cx.inventory.socket_behind(leg.to, leg.flow.protocol, hop.seen.destination)
 }
 
 fn echo(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
@@ -72,10 +69,10 @@ fn echo(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     }
 
     let key = if ipv6 { "net.ipv6.icmp.echo_ignore_all" } else { "net.ipv4.icmp_echo_ignore_all" };
-    let summary = format!("{} ignores ICMP echo requests", leg.case.name(hop.at.site));
-    let step = Step::failed(StepKind::Socket, Cause::EchoIgnored, leg.case.place(hop.at.site), summary)
+    let summary = format!("{} ignores ICMP echo requests", leg.cx.name(hop.at.site));
+    let step = Step::failed(StepKind::Socket, Cause::EchoIgnored, leg.cx.place(hop.at.site), summary)
         .note(format!("{key} is 1"))
-        .with_fix(format!("{}, or test a port", leg.case.run_at(hop.at, &format!("sysctl -w {key}=0"))));
+        .with_fix(format!("{}, or test a port", leg.cx.run_at(hop.at, &format!("sysctl -w {key}=0"))));
     Some(step)
 }
 
@@ -91,8 +88,8 @@ fn accepts(bound: SocketAddr, wanted: SocketAddr, refused: bool) -> bool {
 /// Examines why a port that has a suitable socket did not reply.
 fn unresponsive_listener(leg: &Leg<'_>, hop: Hop<'_>, refused: bool) -> Option<Step> {
     let site = hop.at.site;
-    let name = leg.case.name(site);
-    let place = leg.case.place(site);
+    let name = leg.cx.name(site);
+    let place = leg.cx.place(site);
     let port = wanted(leg, hop).port();
 
     if hop.at.state.drops.contains_key("TcpExtListenOverflows") && leg.flow.protocol == Protocol::Tcp {
@@ -113,15 +110,15 @@ fn unresponsive_listener(leg: &Leg<'_>, hop: Hop<'_>, refused: bool) -> Option<S
 }
 
 fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = hop.at.site;
     let state = hop.at.state;
     let wanted = wanted(leg, hop);
-    let name = case.name(site);
+    let name = cx.name(site);
     let port = wanted.port();
     let protocol = leg.flow.protocol;
     let transport = protocol.with_ports()?;
-    let fail = |cause, summary: String| Step::failed(StepKind::Socket, cause, case.place(site), summary);
+    let fail = |cause, summary: String| Step::failed(StepKind::Socket, cause, cx.place(site), summary);
 
     let on_port: Vec<SocketAddr> = state.listeners.iter().copied().filter(|own| own.port() == port).collect();
     let refused = is_refused(leg, site);
@@ -144,7 +141,7 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         let any = if wanted.is_ipv4() { "0.0.0.0" } else { "[::]" };
         let step = fail(Cause::WrongListenAddress, summary).notes(forwarded);
         let publish =
-            if site.space == Space::Host { ports::publish_everywhere(case, &site.host, transport, port) } else { None };
+            if site.space == Space::Host { ports::publish_everywhere(cx, &site.host, transport, port) } else { None };
         return Some(step.with_fix(publish.unwrap_or(format!("Configure the service to listen on {any}:{port}"))));
     }
 
@@ -154,12 +151,12 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
 /// Adds the evidence and the fix for a port without a socket to `step`.
 fn closed_port(leg: &Leg<'_>, hop: Hop<'_>, protocol: PortProtocol, mut step: Step) -> Step {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = hop.at.site;
     let sockets = hop.at.state.listeners.iter().filter(|own| !own.ip().is_loopback());
     let others: Vec<&SocketAddr> = sockets.take(MAX_LISTED).collect();
     if !others.is_empty() {
-        step = step.note(format!("{} listens on {}", case.name(site), step::list(&others)));
+        step = step.note(format!("{} listens on {}", cx.name(site), step::list(&others)));
     }
 
     let mut open: Vec<u16> = others.iter().map(|own| own.port()).collect();
@@ -175,23 +172,23 @@ fn closed_port(leg: &Leg<'_>, hop: Hop<'_>, protocol: PortProtocol, mut step: St
     };
     if site.space == Space::Host {
         let start = format!("Start the service and check its port number{}", container_advice(leg, site));
-        return closed.on_host(case, &site.host, &step).unwrap_or(step.with_fix(start));
+        return closed.on_host(cx, &site.host, &step).unwrap_or(step.with_fix(start));
     }
 
     if hop.seen.destination.ip().is_loopback() {
-        let name = case.name(site);
+        let name = cx.name(site);
         return step
             .with_fix(format!("In {name}, localhost is the container itself. To reach another one, use its name"));
     }
 
     // A NAT rule can lead to another container than the destination.
-    let other = Side::outside(case.name(site));
-    closed.in_container(case, if leg.to.site.as_ref() == Some(site) { leg.to } else { &other }, step)
+    let other = PathEnd::outside(cx.name(site));
+    closed.in_container(cx, if leg.to.site.as_ref() == Some(site) { leg.to } else { &other }, step)
 }
 
 /// Continues the fix for a host's port, in case it was meant to lead to a container.
 fn container_advice(leg: &Leg<'_>, host: &Site) -> &'static str {
-    let inventory = leg.case.inventory;
+    let inventory = leg.cx.inventory;
     if inventory.endpoints().any(|endpoint| endpoint.host == host.host && !inventory.is_overlay(&endpoint.network_id)) {
         ". A macvlan or ipvlan container publishes its ports on its own address, so connect to that"
     } else {

@@ -6,58 +6,59 @@ use model::DriverKind;
 use plan::overlay::DOCKER_BRIDGE;
 
 use super::{Leg, control, neighbor};
-use crate::inventory::{Side, Site};
+use crate::capture::{Hop, Interface};
+use crate::inventory::{PathEnd, Site};
 use crate::observation::{Class, IcmpError, Route};
 use crate::query::{Action, Answer};
-use crate::round::{Hop, Interface};
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address};
 
 /// Examines why a packet that left a host was not seen again.
 pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
-    let next_hop = Handoff::observed(leg.case, leg.round, leg.trail, 0)
+    let next_hop = Handoff::observed(leg.cx, leg.capture, leg.trail, 0)
         .map_or(hop.seen.destination.ip(), |first| first.next_hop());
 
     rejection(leg)
         .or_else(|| neighbor::silent(leg))
         .or_else(|| filters_macs(leg, next_hop))
         .or_else(|| untranslated(leg, hop))
-        .or_else(|| address::duplicate(leg.case, leg.round, leg.from))
+        .or_else(|| address::duplicate(leg.cx, leg.capture, leg.from))
 }
 
-/// Returns the interface of a side's macvlan or ipvlan endpoint, and its parent.
-pub(super) fn attachment<'a>(leg: &Leg<'a>, side: &Side<'_>) -> Option<(Interface<'a>, Interface<'a>)> {
-    let site = side.site.as_ref()?;
-    let endpoint = side.endpoint()?;
+/// Returns the interface of a path end's macvlan or ipvlan endpoint, and its parent.
+pub(super) fn attachment<'a>(leg: &Leg<'a>, end: &PathEnd<'_>) -> Option<(Interface<'a>, Interface<'a>)> {
+    let site = end.site.as_ref()?;
+    let endpoint = end.endpoint()?;
     let at = leg
-        .round
+        .capture
         .interfaces_in(site)
         .filter(|at| endpoint.addresses.iter().any(|own| at.has(own.addr())))
         .find(|at| on_lan(leg, *at).shares_parent())?;
-    let parent = leg.round.lower(on_lan(leg, at))?;
+    let parent = leg.capture.lower(on_lan(leg, at))?;
     Some((at, parent))
 }
 
 /// Returns the interface that represents `at` on the LAN, which is another one if it has a guard.
 fn on_lan<'a>(leg: &Leg<'a>, at: Interface<'a>) -> Interface<'a> {
-    leg.round.guard_uplink(at).unwrap_or(at)
+    leg.capture.guard_uplink(at).unwrap_or(at)
 }
 
 /// Returns addresses that probably answer on a link: `first`, the gateways, and the other side's host.
 pub(super) fn witnesses(leg: &Leg<'_>, host: &Site, first: IpAddr) -> Vec<IpAddr> {
-    let sides = [leg.from, leg.to];
-    let gateways = sides.into_iter().filter_map(Side::endpoint).flat_map(|endpoint| endpoint.gateways.iter().copied());
-    let sites = sides.into_iter().filter_map(|side| side.site.as_ref());
-    let hosts = sites.filter_map(|site| leg.case.inventory.vtep(&site.host));
+    let ends = [leg.from, leg.to];
+    let gateways =
+        ends.into_iter().filter_map(PathEnd::endpoint).flat_map(|endpoint| endpoint.gateways.iter().copied());
+    let sites = ends.into_iter().filter_map(|end| end.site.as_ref());
+    let hosts = sites.filter_map(|site| leg.cx.inventory.vtep(&site.host));
     let ipv6 = false;
-    let router = match leg.case.default_route(host, ipv6) {
+    let router = match leg.cx.default_route(host, ipv6) {
         Some(Route::Via { gateway, .. }) => gateway,
         _ => None,
     };
 
     let mut all = Vec::new();
     for address in [first].into_iter().chain(gateways).chain(router).chain(hosts) {
-        let is_local = leg.round.interfaces().any(|at| at.site.host == host.host && at.has(address));
+        let is_local = leg.capture.interfaces().any(|at| at.site.host == host.host && at.has(address));
         if !is_local && !all.contains(&address) {
             all.push(address);
         }
@@ -70,9 +71,9 @@ pub(super) fn filters_macs(leg: &Leg<'_>, next_hop: IpAddr) -> Option<Step> {
     filters_mac_of(leg, leg.from, next_hop).or_else(|| filters_mac_of(leg, leg.to, next_hop))
 }
 
-fn filters_mac_of(leg: &Leg<'_>, side: &Side<'_>, next_hop: IpAddr) -> Option<Step> {
-    let case = leg.case;
-    let (at, parent) = attachment(leg, side)?;
+fn filters_mac_of(leg: &Leg<'_>, end: &PathEnd<'_>, next_hop: IpAddr) -> Option<Step> {
+    let cx = leg.cx;
+    let (at, parent) = attachment(leg, end)?;
     let mac = at.link.mac?;
     let host_mac = parent.link.mac?;
     if mac == host_mac {
@@ -84,41 +85,41 @@ fn filters_mac_of(leg: &Leg<'_>, side: &Side<'_>, next_hop: IpAddr) -> Option<St
         // The answers to IPv6 probes are multicast, so they arrive even if the switch has the address on another port.
         targets.retain(IpAddr::is_ipv4);
     }
-    let container_answers = case.solicit(at, &targets)?;
+    let container_answers = cx.solicit(at, &targets)?;
     if !container_answers.is_empty() {
         return None;
     }
-    let host_answers = case.solicit(parent, &targets)?;
+    let host_answers = cx.solicit(parent, &targets)?;
     let (witness, _) = host_answers.first()?;
 
     let control = Action::SolicitFromSpareMac { link: parent.link.index, targets: vec![*witness] };
-    let Answer::Owners(spare_answers) = case.act(parent.site, control)? else { return None };
+    let Answer::Owners(spare_answers) = cx.act(parent.site, control)? else { return None };
     if !spare_answers.is_empty() {
-        let name = &side.name;
+        let name = &end.name;
         let summary = format!("Frames for {mac} do not reach {name}, so another device may have the same MAC address");
-        let step = Step::failed(StepKind::Switch, Cause::MacConflict, case.place_of(at), summary)
-            .note(format!("{witness} answers both the host's and an unused MAC address on {}", case.name_of(parent)))
+        let step = Step::failed(StepKind::Switch, Cause::MacConflict, cx.place_of(at), summary)
+            .note(format!("{witness} answers both the host's and an unused MAC address on {}", cx.name_of(parent)))
             .with_fix(format!("Give {name} another MAC address, or look up {mac} in the switch's table and filters"));
         return Some(step);
     }
 
     // The silence counts only if the same request gets an answer from the host's MAC address.
     let control = Action::SolicitWithoutAddress { link: parent.link.index, targets: vec![*witness] };
-    let Answer::Owners(probe_answers) = case.act(parent.site, control)? else { return None };
+    let Answer::Owners(probe_answers) = cx.act(parent.site, control)? else { return None };
     if probe_answers.is_empty() {
-        let summary = format!("The neighbor {witness} answers the host, but not {} at {mac}", side.name);
-        let step = Step::failed(StepKind::Switch, Cause::NeighborUnreachable, case.place_of(at), summary)
+        let summary = format!("The neighbor {witness} answers the host, but not {} at {mac}", end.name);
+        let step = Step::failed(StepKind::Switch, Cause::NeighborUnreachable, cx.place_of(at), summary)
             .note("It ignores address probes, so a filter cannot be told from a duplicate MAC address")
             .with_fix(format!("Look up {mac} in the tables and MAC address filters of the switch and the router"));
         return Some(step);
     }
 
-    let summary = format!("The switch port of {} drops frames with container MAC addresses", case.name_of(parent));
+    let summary = format!("The switch port of {} drops frames with container MAC addresses", cx.name_of(parent));
     let fix = "Allow several MAC addresses on the port (port security on a switch, MAC spoofing or promiscuous \
                mode on a hypervisor), or use an ipvlan network";
-    let step = Step::failed(StepKind::Switch, Cause::SwitchDropsMac, case.place_of(parent), summary)
+    let step = Step::failed(StepKind::Switch, Cause::SwitchDropsMac, cx.place_of(parent), summary)
         .note(format!("{witness} answers the host's MAC address {host_mac}"))
-        .note(format!("It answers neither {mac}, the MAC address of {}, nor an unused one", side.name))
+        .note(format!("It answers neither {mac}, the MAC address of {}, nor an unused one", end.name))
         .with_fix(fix);
     Some(step)
 }
@@ -134,7 +135,7 @@ pub(super) fn misaddressed(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     }
 
     let summary = format!("The device {sender} sends packets for {address} to {used}, but that address is at {right}");
-    let step = Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, leg.case.place_of(parent), summary);
+    let step = Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, leg.cx.place_of(parent), summary);
     Some(step.with_fix(format!("Delete the static or stale ARP or neighbor entry for {address} on that device")))
 }
 
@@ -142,30 +143,30 @@ pub(super) fn misaddressed(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     let next_hop = handoff.next_hop();
     let host = &handoff.at.site.host;
-    let target = leg.round.interfaces().find(|at| at.site.host == *host && at.has(next_hop))?;
+    let target = leg.capture.interfaces().find(|at| at.site.host == *host && at.has(next_hop))?;
     let target = on_lan(leg, target);
     let sender = on_lan(leg, handoff.at);
     let (child, parent) = if sender.shares_parent() { (sender, target) } else { (target, sender) };
-    let lower = leg.round.lower(child)?;
+    let lower = leg.capture.lower(child)?;
     if !child.shares_parent() || !lower.is(parent) {
         return None;
     }
 
-    let place = leg.case.place_of(child);
+    let place = leg.cx.place_of(child);
     let network = place.network.clone()?;
-    let name = leg.case.name(child.site);
-    let parent_name = leg.case.name_of(parent);
+    let name = leg.cx.name(child.site);
+    let parent_name = leg.cx.name_of(parent);
     let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
     let step = Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
         .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"));
 
-    let fix = match leg.case.inventory.networks.iter().find(|view| view.name == network) {
+    let fix = match leg.cx.inventory.networks.iter().find(|view| view.name == network) {
         Some(view) if view.settings.host_access && plan::is_link_local(&next_hop.into()) => {
             "Use an address that is not link-local".into()
         }
         Some(view) if view.settings.host_access => return Some(step.defer_to_check("Run `trunkline check`")),
         Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
-        _ => leg.case.set_option(&network, "host_access", "true"),
+        _ => leg.cx.set_option(&network, "host_access", "true"),
     };
     Some(step.with_fix(fix))
 }
@@ -184,7 +185,7 @@ pub(super) fn isolated_siblings(leg: &Leg<'_>) -> Option<Step> {
 
     let summary = format!("The {} mode {mode} isolates {} from {}", at.link.kind, leg.from.name, leg.to.name);
     let hairpin = if mode == "vepa" { ", or enable hairpin forwarding on the switch port" } else { "" };
-    let step = Step::failed(StepKind::Interface, Cause::Isolated, leg.case.place_of(at), summary)
+    let step = Step::failed(StepKind::Interface, Cause::Isolated, leg.cx.place_of(at), summary)
         .with_fix(format!("Use a network in bridge mode{hairpin}"));
     Some(step)
 }
@@ -201,16 +202,16 @@ fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
     let summary = format!(
         "The request leaves {} with the private source address {}",
-        leg.case.name(hop.at.site),
+        leg.cx.name(hop.at.site),
         hop.seen.source.ip()
     );
-    let step = Step::failed(StepKind::Nat, Cause::NatMissing, leg.case.place_of(hop.at), summary);
+    let step = Step::failed(StepKind::Nat, Cause::NatMissing, leg.cx.place_of(hop.at), summary);
     for rule in &hop.at.state.untracked {
         if let Some(remedy) = &rule.fix
             && let Some(command) = remedy.command()
         {
             let note = format!("NAT needs connection tracking, which {} turns off: {}", rule.location, rule.rule);
-            return Some(step.note(note).with_fix(leg.case.run_in(hop.at.site, &hop.at.state.path, &command)));
+            return Some(step.note(note).with_fix(leg.cx.run_in(hop.at.site, &hop.at.state.path, &command)));
         }
     }
 
@@ -228,7 +229,7 @@ pub(super) fn rejection(leg: &Leg<'_>) -> Option<Step> {
     if leg.direction != Direction::Request {
         return None;
     }
-    let mut received = leg.round.hops().filter(|hop| !hop.seen.outgoing && hop.at.link.kind != "loopback");
+    let mut received = leg.capture.hops().filter(|hop| !hop.seen.outgoing && hop.at.link.kind != "loopback");
     let hop = received.find(|hop| matches!(hop.seen.class, Class::Reset | Class::Error(_)))?;
 
     let sender = hop.seen.source.ip();
@@ -238,7 +239,7 @@ pub(super) fn rejection(leg: &Leg<'_>) -> Option<Step> {
         _ => format!("{sender} responds with a TCP reset"),
     };
 
-    let is_watched = leg.to.site.as_ref().is_some_and(|site| leg.round.states.contains_key(site));
+    let is_watched = leg.to.site.as_ref().is_some_and(|site| leg.capture.states.contains_key(site));
     let fail = |kind, cause, summary: String| Step::failed(kind, cause, Place::default(), summary);
     Some(match hop.seen.class {
         Class::Reset | Class::Error(IcmpError::Port)
@@ -265,16 +266,16 @@ pub(super) fn rejection(leg: &Leg<'_>) -> Option<Step> {
 pub(super) fn xdp_program(leg: &Leg<'_>) -> Option<String> {
     let receiver = leg.to.site.as_ref()?;
     let host = Site::host(&receiver.host);
-    let at = leg.round.interfaces_in(&host).find(|at| at.link.xdp && leg.round.is_uplink(*at))?;
-    Some(format!("{} has an XDP program, which may drop it", leg.case.name_of(at)))
+    let at = leg.capture.interfaces_in(&host).find(|at| at.link.xdp && leg.capture.is_uplink(*at))?;
+    Some(format!("{} has an XDP program, which may drop it", leg.cx.name_of(at)))
 }
 
 /// Returns the step for a packet that left the watched hosts, without any sign of a fault.
 pub(super) fn beyond(leg: &Leg<'_>, summary: String) -> Step {
-    let case = leg.case;
+    let cx = leg.cx;
     let to = &leg.to.name;
     let step = Step::failed(StepKind::Switch, Cause::PacketLost, Place::default(), summary);
-    if leg.to.site.as_ref().is_some_and(|site| case.is_inspected(&site.host)) {
+    if leg.to.site.as_ref().is_some_and(|site| cx.is_inspected(&site.host)) {
         let fix = "Check the access lists and routes of the switches and routers in between";
         return step.note(format!("It did not arrive at {to}")).notes(xdp_program(leg)).with_fix(fix);
     }

@@ -6,8 +6,8 @@ use ipnet::IpNet;
 use model::{MacAddr, Subnet};
 
 use super::{Leg, subnet, switch};
+use crate::capture::Interface;
 use crate::query::Action;
-use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Step, StepKind, step};
 
@@ -16,8 +16,8 @@ const MAX_NEIGHBORS: usize = 8;
 
 /// Examines the VLANs on the path to a next hop that does not answer.
 pub(super) fn silent(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    for side in [leg.from, leg.to] {
-        let Some((member, parent)) = switch::attachment(leg, side) else { continue };
+    for end in [leg.from, leg.to] {
+        let Some((member, parent)) = switch::attachment(leg, end) else { continue };
         // A container on a routed network cannot send ARP.
         let member = if member.link.no_arp { parent } else { member };
         if let Some(step) = examine(leg, member, parent, handoff) {
@@ -29,19 +29,19 @@ pub(super) fn silent(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
 
 /// Examines the VLAN interface `vlan`. `member` has the path's address in that VLAN, and may be the same interface.
 fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let id = vlan.link.vlan?;
-    let trunk = leg.round.lower(vlan)?;
+    let trunk = leg.capture.lower(vlan)?;
     let next_hop = handoff.next_hop();
     let mut targets = switch::witnesses(leg, vlan.site, next_hop);
     let neighbors = likely_neighbors(leg, member, vlan, &targets);
     targets.extend(&neighbors);
 
-    let mut answers = case.solicit(vlan, &targets)?;
+    let mut answers = cx.solicit(vlan, &targets)?;
     if answers.is_empty() {
         // Some devices ignore the requests of an interface that has no address. Unlike the parent, however, a
         // container also gets answers from its siblings and from the network's DNS server.
-        answers = case.solicit(member, &targets)?;
+        answers = cx.solicit(member, &targets)?;
         answers.retain(|(address, mac)| is_in_subnet(member, *address) && !is_on_host(leg, vlan, *mac));
     }
     if !answers.is_empty() {
@@ -49,7 +49,7 @@ fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &
         return if member.is(handoff.at) { silent_gateway(leg, handoff, id, &answered) } else { None };
     }
 
-    let trunk_answers = case.solicit(trunk, &targets)?;
+    let trunk_answers = cx.solicit(trunk, &targets)?;
     let untagged = trunk_answers.first().map(|(witness, _)| format!("{witness} answers untagged frames"));
     // Without any sign of life, it is as likely that the next hop is down.
     if untagged.is_none() && leg.to.endpoint().is_none() {
@@ -57,12 +57,12 @@ fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &
     }
 
     targets.retain(|target| *target == next_hop || neighbors.contains(target) || is_in_subnet(member, *target));
-    let summary = format!("No answer from {} in VLAN {id} on {}", step::list(targets), case.name_of(trunk));
+    let summary = format!("No answer from {} in VLAN {id} on {}", step::list(targets), cx.name_of(trunk));
     let fix = format!(
         "Check that {next_hop} is the right address, and is running. If so, check the VLAN ID, and allow VLAN {id} as \
          a tagged VLAN on the switch port"
     );
-    Some(Step::failed(StepKind::Vlan, Cause::VlanBlocked, case.place_of(vlan), summary).notes(untagged).with_fix(fix))
+    Some(Step::failed(StepKind::Vlan, Cause::VlanBlocked, cx.place_of(vlan), summary).notes(untagged).with_fix(fix))
 }
 
 /// Reports a gateway that is not among the addresses that have `answered` in VLAN `id`.
@@ -88,7 +88,7 @@ fn silent_gateway(leg: &Leg<'_>, handoff: &Handoff<'_>, id: u16, answered: &[IpA
         None => format!("Check that the router is running, and that it has the address {gateway} in VLAN {id}"),
     };
     let summary = format!("VLAN {id} works, because {witness} answers, but gateway {gateway} does not");
-    Some(Step::failed(StepKind::Vlan, Cause::GatewayUnreachable, leg.case.place_of(handoff.at), summary).with_fix(fix))
+    Some(Step::failed(StepKind::Vlan, Cause::GatewayUnreachable, leg.cx.place_of(handoff.at), summary).with_fix(fix))
 }
 
 /// Returns addresses besides `known` that may be in the VLAN: where routers usually are, the gateways of its other
@@ -102,11 +102,11 @@ fn likely_neighbors(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, k
                 candidates.extend(prefix.hosts().next_back());
             }
         }
-        let entries = leg.case.entries(at.site, Action::NeighborsOn(at.link.index)).unwrap_or_default();
+        let entries = leg.cx.entries(at.site, Action::NeighborsOn(at.link.index)).unwrap_or_default();
         let remote = entries.iter().filter(|entry| entry.mac.is_some_and(|mac| !is_on_host(leg, vlan, mac)));
         candidates.extend(remote.filter_map(|entry| entry.address));
     }
-    for network in leg.case.inventory.networks.iter().filter(|network| network.parent == vlan.link.name) {
+    for network in leg.cx.inventory.networks.iter().filter(|network| network.parent == vlan.link.name) {
         if !network.settings.driver.is_routed() {
             candidates.extend(network.subnets.iter().filter_map(|used| used.subnet.gateway));
         }
@@ -126,8 +126,8 @@ fn likely_neighbors(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, k
 /// Returns whether `mac` is on the same host as `vlan`, so that its answers never pass the switch.
 fn is_on_host(leg: &Leg<'_>, vlan: Interface<'_>, mac: MacAddr) -> bool {
     let host = &vlan.site.host;
-    leg.round.interfaces().any(|at| at.site.host == *host && at.link.mac == Some(mac))
-        || leg.case.inventory.endpoints().any(|other| other.host == *host && other.link_mac.or(other.mac) == Some(mac))
+    leg.capture.interfaces().any(|at| at.site.host == *host && at.link.mac == Some(mac))
+        || leg.cx.inventory.endpoints().any(|other| other.host == *host && other.link_mac.or(other.mac) == Some(mac))
 }
 
 fn is_in_subnet(at: Interface<'_>, address: IpAddr) -> bool {

@@ -26,7 +26,7 @@ impl Lookup<'_> {
         }
 
         let summary = format!("{name} is {} according to {server}", step::list(&addresses));
-        let mut step = Step::ok(StepKind::Dns, self.case.place(self.site), summary);
+        let mut step = Step::ok(StepKind::Dns, self.cx.place(self.site), summary);
         if let Some(warning) = self.search_domain(server, name, first, &step) {
             step = warning;
         } else if let Some(DnsResponse::Silent(_)) = response {
@@ -40,12 +40,12 @@ impl Lookup<'_> {
         let given = self.name;
         let domain = name.strip_prefix(given)?.strip_prefix('.')?;
         let label = given.split('.').next()?;
-        if self.case.inventory.owner(address, self.source).is_some_and(|owner| owner.has_name(label)) {
+        if self.cx.inventory.owner(address, self.source).is_some_and(|owner| owner.has_name(label)) {
             return None;
         }
 
         let family = Family::of(address);
-        let unused = format!("x{:x}.{domain}", self.case.observer.random());
+        let unused = format!("x{:x}.{domain}", self.cx.observer.random());
         let control = self.query(self.site, server, &unused, family);
         let is_wildcard = matches!(control, Some(DnsResponse::Addresses(found)) if found.contains(&address));
         if !is_wildcard && label == given {

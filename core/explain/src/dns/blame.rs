@@ -24,7 +24,7 @@ impl Lookup<'_> {
                 DOCKER_RESOLVER => "Check that Docker and the trunkline-dns service are running".into(),
                 // The server may be stopped or hung, and that host's service manager is unknown.
                 _ => {
-                    format!("On {}, restart the trunkline-dns service", self.case.inventory.host_name(&self.site.host))
+                    format!("On {}, restart the trunkline-dns service", self.cx.inventory.host_name(&self.site.host))
                 }
             };
             let step = self.fail(Cause::DnsServerFailed, format!("DNS server {server} is not responding: {response}"));
@@ -65,7 +65,7 @@ impl Lookup<'_> {
     fn fails_to_forward(&self, sender: &Site, server: IpAddr, response: &DnsResponse) -> Option<Step> {
         let is_alive = match response {
             DnsResponse::Rejected(code) => code == "SERVFAIL",
-            _ => self.case.act(sender, Action::DnsLiveness(server))? == Answer::Responds(true),
+            _ => self.cx.act(sender, Action::DnsLiveness(server))? == Answer::Responds(true),
         };
         if !is_alive {
             return None;
@@ -85,9 +85,9 @@ impl Lookup<'_> {
         }
 
         let host = Site::host(&self.site.host);
-        let sender = match self.case.inventory.owner(server, self.source).and_then(|owner| owner.site) {
+        let sender = match self.cx.inventory.owner(server, self.source).and_then(|owner| owner.site) {
             Some(site) => site,
-            None if super::host_uses(self.case, &host.host, server) => host,
+            None if super::host_uses(self.cx, &host.host, server) => host,
             None => return false,
         };
         let is_answer = |response| matches!(response, DnsResponse::Addresses(_) | DnsResponse::NoSuchName);
@@ -97,13 +97,13 @@ impl Lookup<'_> {
     /// Repeats the queries of Trunkline's forwarder, and then those of Docker's, which takes over if that is down.
     fn blame_forwarding(&self, server: IpAddr, symptom: &str) -> Option<Resolution> {
         let is_docker = server == DOCKER_RESOLVER;
-        let servers = super::config(self.case, &Site::host(&self.site.host), self.name)?.servers;
+        let servers = super::config(self.cx, &Site::host(&self.site.host), self.name)?.servers;
         if !is_docker || !self.config.has_own_forwarders {
             let from_host: Vec<_> = servers.iter().map(|upstream| (*upstream, true)).collect();
             if let Some(resolution) = self.blame_upstreams(server, &from_host, symptom) {
                 return Some(resolution);
             }
-            if let Some(step) = network_policy::stops_forwarding(self.case, self.source, &servers) {
+            if let Some(step) = network_policy::stops_forwarding(self.cx, self.source, &servers) {
                 return Some(Resolution::Failed(step.note(symptom)));
             }
         }
@@ -137,7 +137,7 @@ impl Lookup<'_> {
         let setting = if server == DOCKER_RESOLVER && self.config.has_own_forwarders {
             format!("the DNS servers of {}", self.source.name)
         } else {
-            format!("the servers in /etc/resolv.conf on {}", self.case.name(&host))
+            format!("the servers in /etc/resolv.conf on {}", self.cx.name(&host))
         };
         let step = self
             .fail(Cause::DnsUpstreamFailed, format!("Queries to upstream DNS server {servers} fail"))

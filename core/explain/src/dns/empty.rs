@@ -15,7 +15,7 @@ impl Lookup<'_> {
         let upstream = if is_forwarder && self.is_forwarded() { self.empty_upstream(families) } else { None };
         let origin = upstream.unwrap_or(server);
 
-        let owner = self.case.inventory.owner(origin, self.source).filter(|owner| owner.is_container());
+        let owner = self.cx.inventory.owner(origin, self.source).filter(|owner| owner.is_container());
         let shown = owner.map_or_else(|| origin.to_string(), |owner| format!("{origin} ({})", owner.name));
         let result = if exists { "gives an empty answer" } else { "has no address" };
         let mut step = self.fail(Cause::DnsNameNotFound, format!("DNS server {shown} {result} for {name}"));
@@ -36,7 +36,7 @@ impl Lookup<'_> {
         if self.source.is_container() && !self.is_forwarded() {
             return self.advise(server, step);
         }
-        match lan::names::url_of_namesake(self.case, name).filter(|_| self.case.url.is_some()) {
+        match lan::names::url_of_namesake(self.cx, name).filter(|_| self.cx.url.is_some()) {
             Some(url) => step.with_fix(format!("Open {url} instead, or {record}")),
             None => step.with_fix(format!("To use this name, {record}")),
         }
@@ -45,7 +45,7 @@ impl Lookup<'_> {
     /// Returns whether the name is outside the domains that Trunkline and Docker answer for.
     fn is_forwarded(&self) -> bool {
         let Some((_, domain)) = self.name.trim_end_matches('.').rsplit_once('.') else { return false };
-        let is_network = self.case.inventory.networks.iter().any(|network| network.name == domain);
+        let is_network = self.cx.inventory.networks.iter().any(|network| network.name == domain);
         !is_network && !matches!(domain, "internal" | "local")
     }
 
@@ -60,7 +60,7 @@ impl Lookup<'_> {
             servers = self.config.forwarders.iter().map(|(server, _)| *server).collect();
         } else if servers.is_empty() {
             sender = &host;
-            servers = super::host_servers(self.case, &host)?;
+            servers = super::host_servers(self.cx, &host)?;
         }
 
         for server in servers.into_iter().take(MAX_SERVERS) {

@@ -10,8 +10,8 @@ use std::ops::Range;
 use model::HostId;
 use model::dns::{LAN_IPV4, LAN_IPV6};
 
-use crate::case::Case;
-use crate::inventory::{Side, Site};
+use crate::context::RequestContext;
+use crate::inventory::{PathEnd, Site};
 use crate::query::{Action, Answer, DnsResponse, ResolverConfig};
 use crate::{Cause, Family, Step, StepKind, lan, step};
 
@@ -35,19 +35,24 @@ pub(crate) enum Resolution {
 }
 
 struct Lookup<'a> {
-    case: &'a Case<'a>,
-    source: &'a Side<'a>,
+    cx: &'a RequestContext<'a>,
+    source: &'a PathEnd<'a>,
     site: &'a Site,
     name: &'a str,
     config: ResolverConfig,
 }
 
 /// Resolves `name`, trying `families` in order. Returns `None` if the source cannot be inspected.
-pub(crate) fn resolve(case: &Case<'_>, source: &Side<'_>, name: &str, families: &[Family]) -> Option<Resolution> {
-    let host = case.this_host();
+pub(crate) fn resolve(
+    cx: &RequestContext<'_>,
+    source: &PathEnd<'_>,
+    name: &str,
+    families: &[Family],
+) -> Option<Resolution> {
+    let host = cx.this_host();
     let lookup = match source.site {
-        Some(_) => Lookup::new(case, source, name)?,
-        None => Lookup { case, source, site: &host, name, config: lan_config(case)? },
+        Some(_) => Lookup::new(cx, source, name)?,
+        None => Lookup { cx, source, site: &host, name, config: lan_config(cx)? },
     };
     if let Some(found) = lookup.in_hosts_file(families) {
         return Some(found);
@@ -72,12 +77,12 @@ pub(crate) fn resolve(case: &Case<'_>, source: &Side<'_>, name: &str, families: 
 /// Looks up a container's name where the source can be expected to know it: in its hosts file, and at Trunkline's or
 /// Docker's DNS server. Returns `None` if the source uses neither.
 pub(crate) fn resolve_container(
-    case: &Case<'_>,
-    source: &Side<'_>,
+    cx: &RequestContext<'_>,
+    source: &PathEnd<'_>,
     name: &str,
     families: &[Family],
 ) -> Option<Resolution> {
-    let lookup = Lookup::new(case, source, name)?;
+    let lookup = Lookup::new(cx, source, name)?;
     if let Some(found) = lookup.in_hosts_file(families) {
         return Some(found);
     }
@@ -97,37 +102,37 @@ pub(crate) fn resolve_container(
 }
 
 /// Returns whether `server` is in the resolv.conf of `host`.
-pub(crate) fn host_uses(case: &Case<'_>, host: &HostId, server: IpAddr) -> bool {
-    config(case, &Site::host(host), "").is_some_and(|config| config.servers.contains(&server))
+pub(crate) fn host_uses(cx: &RequestContext<'_>, host: &HostId, server: IpAddr) -> bool {
+    config(cx, &Site::host(host), "").is_some_and(|config| config.servers.contains(&server))
 }
 
 /// Returns the settings that devices on the LAN get from DHCP, or else those of this host.
-fn lan_config(case: &Case<'_>) -> Option<ResolverConfig> {
-    let leases = lan::endpoints(case).flat_map(|endpoint| &endpoint.lease).filter(|lease| !lease.dns.is_empty());
-    let host = case.this_host();
+fn lan_config(cx: &RequestContext<'_>) -> Option<ResolverConfig> {
+    let leases = lan::endpoints(cx).flat_map(|endpoint| &endpoint.lease).filter(|lease| !lease.dns.is_empty());
+    let host = cx.this_host();
     let (servers, search) = match leases.max_by_key(|lease| lease.since) {
         Some(lease) => (lease.dns.iter().map(|server| IpAddr::V4(*server)).collect(), lease.search.clone()),
-        None => (host_servers(case, &host)?, config(case, &host, "")?.search),
+        None => (host_servers(cx, &host)?, config(cx, &host, "")?.search),
     };
     Some(ResolverConfig { servers, search, ndots: 1, ..ResolverConfig::default() })
 }
 
 /// Returns the servers that answer a host's queries.
-fn host_servers(case: &Case<'_>, host: &Site) -> Option<Vec<IpAddr>> {
-    let config = config(case, host, "")?;
+fn host_servers(cx: &RequestContext<'_>, host: &Site) -> Option<Vec<IpAddr>> {
+    let config = config(cx, host, "")?;
     Some(if config.behind_stub.is_empty() { config.servers } else { config.behind_stub })
 }
 
-fn config(case: &Case<'_>, site: &Site, name: &str) -> Option<ResolverConfig> {
-    let Answer::Resolver(config) = case.act(site, Action::Resolver(name.into()))? else { return None };
+fn config(cx: &RequestContext<'_>, site: &Site, name: &str) -> Option<ResolverConfig> {
+    let Answer::Resolver(config) = cx.act(site, Action::Resolver(name.into()))? else { return None };
     Some(config)
 }
 
 impl<'a> Lookup<'a> {
-    fn new(case: &'a Case<'a>, source: &'a Side<'a>, name: &'a str) -> Option<Self> {
+    fn new(cx: &'a RequestContext<'a>, source: &'a PathEnd<'a>, name: &'a str) -> Option<Self> {
         let site = source.site.as_ref()?;
-        let config = config(case, site, name)?;
-        Some(Self { case, source, site, name, config })
+        let config = config(cx, site, name)?;
+        Some(Self { cx, source, site, name, config })
     }
 
     fn in_hosts_file(&self, families: &[Family]) -> Option<Resolution> {
@@ -141,18 +146,18 @@ impl<'a> Lookup<'a> {
         }
 
         let summary = format!("{} is {} according to /etc/hosts", self.name, step::list(&addresses));
-        Some(Resolution::Found(addresses, Step::ok(StepKind::Dns, self.case.place(self.site), summary)))
+        Some(Resolution::Found(addresses, Step::ok(StepKind::Dns, self.cx.place(self.site), summary)))
     }
 
     fn fail(&self, cause: Cause, summary: String) -> Step {
-        Step::failed(StepKind::Dns, cause, self.case.place(self.site), summary)
+        Step::failed(StepKind::Dns, cause, self.cx.place(self.site), summary)
     }
 
     fn query(&self, site: &Site, server: IpAddr, name: &str, family: Family) -> Option<DnsResponse> {
         // Unlike a device, the host may be unable to reach a server in one of its containers.
-        let owner = self.case.inventory.owner(server, self.source).and_then(|owner| owner.site);
+        let owner = self.cx.inventory.owner(server, self.source).and_then(|owner| owner.site);
         let site = owner.as_ref().filter(|_| self.source.site.is_none()).unwrap_or(site);
-        let Answer::Dns(response) = self.case.act(site, Action::Dns { server, name: name.into(), family })? else {
+        let Answer::Dns(response) = self.cx.act(site, Action::Dns { server, name: name.into(), family })? else {
             return None;
         };
         Some(response)
@@ -204,7 +209,7 @@ impl<'a> Lookup<'a> {
     /// Adds the fix for a name that `server` does not know.
     fn advise(&self, server: IpAddr, step: Step) -> Step {
         let label = self.name.split('.').next().unwrap_or_default();
-        let inventory = self.case.inventory;
+        let inventory = self.cx.inventory;
         let named = inventory
             .endpoints()
             .filter(|endpoint| endpoint.exposed.is_none())
@@ -219,12 +224,12 @@ impl<'a> Lookup<'a> {
             return step.with_fix(format!("Connect {source} to network {network}, which {label} is on"));
         }
         let Some(ours) = endpoint.name_servers.first() else {
-            let enable = self.case.set_option(network, "dns", "true");
+            let enable = self.cx.set_option(network, "dns", "true");
             return step.with_fix(format!("Enable DNS, and then restart {source}. {enable}"));
         };
 
         if server == DOCKER_RESOLVER && self.name == label && endpoint.container.namespace.is_none() {
-            let host = self.case.name(&Site::host(&self.site.host));
+            let host = self.cx.name(&Site::host(&self.site.host));
             step.defer_to_check(format!(
                 "If the project or a bridge of {source} has its own {label}, start that container on a network that \
                  both are on. Otherwise, run `trunkline check` on {host}, which reports why the lookups do not reach \

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use model::view::EndpointView;
 use model::{ExposedTarget, Forward, PortProtocol};
 
-use crate::case::Case;
-use crate::inventory::{Side, Site};
+use crate::context::RequestContext;
+use crate::inventory::{PathEnd, Site};
 use crate::observation::Route;
 use crate::path::{Path, Tested};
 use crate::query::Outcome;
@@ -18,7 +18,7 @@ const WAIT_MS: u32 = 3300;
 
 /// The exposed address that a TCP or UDP request is for.
 pub(crate) struct Exposed<'a> {
-    side: Side<'a>,
+    end: PathEnd<'a>,
     endpoint: &'a EndpointView,
     target: &'a ExposedTarget,
     protocol: PortProtocol,
@@ -31,7 +31,7 @@ impl<'a> Exposed<'a> {
     pub(crate) fn find(path: &Path<'a>) -> Option<Self> {
         let endpoint = path.destination.endpoint()?;
         Some(Self {
-            side: path.destination.clone(),
+            end: path.destination.clone(),
             endpoint,
             target: endpoint.exposed.as_ref()?,
             protocol: path.protocol.with_ports()?,
@@ -43,39 +43,39 @@ impl<'a> Exposed<'a> {
     /// Tests `path` with `probe`, and then the server's response if the request has a URL.
     pub(crate) fn test(
         &self,
-        case: &'a Case<'a>,
+        cx: &'a RequestContext<'a>,
         path: &mut Path<'a>,
         probe: impl Fn(&mut Path<'a>) -> Result<Tested, Error>,
     ) -> Result<Tested, Error> {
-        let (forward, old) = match self.old_socket(case) {
+        let (forward, old) = match self.old_socket(cx) {
             Ok(found) => found,
             Err(step) => return Ok(Tested { steps: vec![*step], verified: false }),
         };
-        let inventory = case.inventory;
+        let inventory = cx.inventory;
         let destination = match inventory.published(&self.host.host, path.protocol, old) {
             Some((endpoint, _)) => inventory.pinned_container(endpoint),
             None => inventory.host(&self.host.host),
         };
 
-        let local_source = path.source.site.as_ref().filter(|site| self.is_routed_by_host(case, &path.source, site));
+        let local_source = path.source.site.as_ref().filter(|site| self.is_routed_by_host(cx, &path.source, site));
         let mut inner = match local_source {
             Some(_) => Path { destination, to: old, ..path.clone() },
-            None => Path { destination, entry: Some(self.side.clone()), ..path.clone() },
+            None => Path { destination, entry: Some(self.end.clone()), ..path.clone() },
         };
         let mut tested = probe(&mut inner)?;
         if let Some(source) = local_source {
-            tested = self.compare(case, path, source, old, tested);
+            tested = self.compare(cx, path, source, old, tested);
             let summary = format!("Destination {} becomes {old}", self.asked);
-            tested.steps.insert(0, Step::ok(StepKind::Nat, case.place(&self.host), summary));
+            tested.steps.insert(0, Step::ok(StepKind::Nat, cx.place(&self.host), summary));
         }
         path.from = inner.from;
 
-        match (tested.steps.iter_mut().find(|step| step.status == Status::Failed), &case.url) {
+        match (tested.steps.iter_mut().find(|step| step.status == Status::Failed), &cx.url) {
             (Some(step), _) if step.cause == Some(Cause::FirewallDrop) => {
                 step.evidence.push(format!("{} leads to {old}, so the rules for that port apply", self.asked));
             }
             (None, Some(url)) => {
-                tested.steps.push(web::ask(case, &self.side, (&self.host, old), forward.service_port, url));
+                tested.steps.push(web::ask(cx, &self.end, (&self.host, old), forward.service_port, url));
             }
             _ => {}
         }
@@ -83,18 +83,25 @@ impl<'a> Exposed<'a> {
     }
 
     /// Corrects the result for the `old` socket if a probe of the exposed one, from the same `source`, fares otherwise.
-    fn compare(&self, case: &Case<'_>, path: &Path<'_>, source: &Site, old: SocketAddr, tested: Tested) -> Tested {
-        let flow = case.flow(path.protocol, path.from, self.asked);
-        let opens = || case.probe(source, flow, WAIT_MS) == Some(Outcome::Completed);
+    fn compare(
+        &self,
+        cx: &RequestContext<'_>,
+        path: &Path<'_>,
+        source: &Site,
+        old: SocketAddr,
+        tested: Tested,
+    ) -> Tested {
+        let flow = cx.flow(path.protocol, path.from, self.asked);
+        let opens = || cx.probe(source, flow, WAIT_MS) == Some(Outcome::Completed);
         if tested.verified && !opens() {
-            let by_policy = network_policy::predict(case, &path.source, policy::Direction::Egress, flow);
+            let by_policy = network_policy::predict(cx, &path.source, policy::Direction::Egress, flow);
             let denial = by_policy.filter(|step| step.status == Status::Failed);
-            return Tested { steps: vec![denial.unwrap_or_else(|| self.untranslated(case, old))], verified: false };
+            return Tested { steps: vec![denial.unwrap_or_else(|| self.untranslated(cx, old))], verified: false };
         }
 
         if tested.steps.iter().any(|step| step.cause == Some(Cause::PolicyDrop)) && opens() {
             let summary = format!("The egress policy of {} closes {old}, but allows {}", path.source.name, self.asked);
-            let step = Step::ok(StepKind::Firewall, case.place(source), summary).with_status(Status::Warning);
+            let step = Step::ok(StepKind::Firewall, cx.place(source), summary).with_status(Status::Warning);
             let step = step.defer_to_check("Run `trunkline check` to find the rule");
             return Tested { steps: vec![step], verified: true };
         }
@@ -102,74 +109,74 @@ impl<'a> Exposed<'a> {
     }
 
     /// Returns the host's address in the old URL, unless the host has lost it.
-    fn host_address(&self, case: &Case<'_>, forward: &Forward) -> Option<IpAddr> {
-        if self.host == case.this_host()
-            && let Some(old) = case.observer.exposed_rules().and_then(|rules| rules.target(self.protocol, self.asked))
+    fn host_address(&self, cx: &RequestContext<'_>, forward: &Forward) -> Option<IpAddr> {
+        if self.host == cx.this_host()
+            && let Some(old) = cx.observer.exposed_rules().and_then(|rules| rules.target(self.protocol, self.asked))
         {
-            return (case.route_to(&self.host, old.ip())? == Route::Local).then_some(old.ip());
+            return (cx.route_to(&self.host, old.ip())? == Route::Local).then_some(old.ip());
         }
 
-        let Route::Via { source, .. } = case.route_to(&self.host, self.asked.ip())? else { return None };
+        let Route::Via { source, .. } = cx.route_to(&self.host, self.asked.ip())? else { return None };
         forward.host_address.map(IpAddr::V4).or(source)
     }
 
     /// Returns the host's socket to which the request leads, or the step that says why nothing can answer.
-    fn old_socket(&self, case: &Case<'_>) -> Result<(Forward, SocketAddr), Box<Step>> {
-        if let Some(step) = self.obstacle(case) {
+    fn old_socket(&self, cx: &RequestContext<'_>) -> Result<(Forward, SocketAddr), Box<Step>> {
+        if let Some(step) = self.obstacle(cx) {
             // If the service runs under another name, starting the old container again is no fix.
-            let lost = super::exposing::lost_url(case, &self.endpoint.mdns_names);
+            let lost = super::exposing::lost_url(cx, &self.endpoint.mdns_names);
             return Err(lost.unwrap_or(step).into());
         }
-        let forward = self.target.forward(self.protocol, self.asked.port()).ok_or_else(|| self.closed(case))?;
+        let forward = self.target.forward(self.protocol, self.asked.port()).ok_or_else(|| self.closed(cx))?;
 
-        let Some(address) = self.host_address(case, &forward) else {
-            let summary = format!("{} has no address on network {}", case.name(&self.host), self.endpoint.network);
-            let step = Step::failed(StepKind::Address, Cause::AddressMissing, case.place(&self.host), summary);
+        let Some(address) = self.host_address(cx, &forward) else {
+            let summary = format!("{} has no address on network {}", cx.name(&self.host), self.endpoint.network);
+            let step = Step::failed(StepKind::Address, Cause::AddressMissing, cx.place(&self.host), summary);
             return Err(step.with_fix("Check the host's own connection to the LAN").into());
         };
         Ok((forward, SocketAddr::new(address, forward.host_port)))
     }
 
     /// Reports a container that is not running. Its address outlasts it.
-    fn obstacle(&self, case: &Case<'_>) -> Option<Step> {
+    fn obstacle(&self, cx: &RequestContext<'_>) -> Option<Step> {
         let runtime = self.target.runtime?;
-        let name = &self.side.name;
+        let name = &self.end.name;
         let selector = crate::runtime::Selector::Id(runtime, name.clone());
-        if let Some(found) = containers::on_host(case, &self.host.host, selector).pop() {
+        if let Some(found) = containers::on_host(cx, &self.host.host, selector).pop() {
             // A page needs more than the handshake, which a paused container still completes.
-            let paused = || Some(processes::paused(case, &found.side(case))?.with_status(Status::Failed));
-            return found.obstacle(case).or_else(|| if case.url.is_some() { paused() } else { None });
+            let paused = || Some(processes::paused(cx, &found.end(cx))?.with_status(Status::Failed));
+            return found.obstacle(cx).or_else(|| if cx.url.is_some() { paused() } else { None });
         }
 
-        let listed = case.observer.exposed()?.services.into_iter().find(|it| it.address == Some(self.asked.ip()))?;
+        let listed = cx.observer.exposed()?.services.into_iter().find(|it| it.address == Some(self.asked.ip()))?;
         if listed.state != expose::view::ExposeState::Removed {
             return None;
         }
         let step = Step::failed(
             StepKind::Process,
             Cause::ContainerStopped,
-            case.place(&self.host),
+            cx.place(&self.host),
             format!("{name} was removed"),
         );
         Some(step.with_fix("Create the container again, or start its project"))
     }
 
     /// Returns whether the host itself translates the requests of `source`, which then never pass the namespace.
-    fn is_routed_by_host(&self, case: &Case<'_>, source: &Side<'_>, site: &Site) -> bool {
-        site.host == self.host.host && source.endpoints.iter().all(|it| case.inventory.is_overlay(&it.network_id))
+    fn is_routed_by_host(&self, cx: &RequestContext<'_>, source: &PathEnd<'_>, site: &Site) -> bool {
+        site.host == self.host.host && source.endpoints.iter().all(|it| cx.inventory.is_overlay(&it.network_id))
     }
 
-    fn closed(&self, case: &Case<'_>) -> Step {
-        let name = &self.side.name;
+    fn closed(&self, cx: &RequestContext<'_>) -> Step {
+        let name = &self.end.name;
         let port = self.asked.port();
-        let published = containers::details(case, &self.side).map(|it| it.container.published).unwrap_or_default();
+        let published = containers::details(cx, &self.end).map(|it| it.container.published).unwrap_or_default();
         let own = published.iter().find(|it| it.protocol == self.protocol && it.endpoint_ports().contains(&port));
         let reason = match own.and_then(|ports| ports.address) {
             Some(address) => format!("it is published only on {address}"),
             None => "it is not published there".to_owned(),
         };
 
-        let is_mistyped = case.url.as_ref().is_some_and(|url| url.port == url.scheme.default_port());
+        let is_mistyped = cx.url.as_ref().is_some_and(|url| url.port == url.scheme.default_port());
         let suffix = if self.protocol == PortProtocol::Udp { "/udp" } else { "" };
         let fix = match self.endpoint.url() {
             Some(url) if is_mistyped || self.target.runtime.is_none() => format!("Open {url} instead"),
@@ -181,16 +188,16 @@ impl<'a> Exposed<'a> {
         Step::failed(
             StepKind::Firewall,
             Cause::PortClosed,
-            case.place(self.side.site.as_ref().unwrap_or(&self.host)),
+            cx.place(self.end.site.as_ref().unwrap_or(&self.host)),
             summary,
         )
         .notes(open.clone().next().map(|_| format!("Its exposed address accepts {}", step::list(open))))
         .with_fix(fix)
     }
 
-    fn untranslated(&self, case: &Case<'_>, old: SocketAddr) -> Step {
+    fn untranslated(&self, cx: &RequestContext<'_>, old: SocketAddr) -> Step {
         let summary = format!("{old} responds, but the exposed address {} does not", self.asked);
-        Step::failed(StepKind::Nat, Cause::PacketLost, case.place(&self.host), summary)
+        Step::failed(StepKind::Nat, Cause::PacketLost, cx.place(&self.host), summary)
             .note("A client's own firewall and routes see the exposed address")
             .note("In an unprivileged LXC container, the kernel may forbid the host's rules for it")
             .with_fix(format!("Connect to {old} instead"))
@@ -198,8 +205,8 @@ impl<'a> Exposed<'a> {
 }
 
 /// Returns the fix for an exposed `url` whose container listens on the `open` ports, but not on that of the URL.
-pub(super) fn other_port(case: &Case<'_>, url: &Url, open: &[u16]) -> Option<String> {
-    let endpoint = super::endpoints(case)
+pub(super) fn other_port(cx: &RequestContext<'_>, url: &Url, open: &[u16]) -> Option<String> {
+    let endpoint = super::endpoints(cx)
         .find(|it| it.mdns_names.contains(&url.host) || it.ips().any(|own| own.to_string() == url.host))?;
     let target = endpoint.exposed.as_ref()?;
     let name = &endpoint.name;
@@ -211,7 +218,7 @@ pub(super) fn other_port(case: &Case<'_>, url: &Url, open: &[u16]) -> Option<Str
     let port =
         open.iter().copied().filter(|port| expose::may_serve_web(*port)).min_by_key(|port| !is_published(*port))?;
     if is_published(port) && port != url.port && remedy::is_plain(name) {
-        return Some(case.run_in(&Site::host(&endpoint.host), "", &format!("trunkline expose {name} --port {port}")));
+        return Some(cx.run_in(&Site::host(&endpoint.host), "", &format!("trunkline expose {name} --port {port}")));
     }
     Some(format!("Correct its ports so that they lead to port {port}, and recreate {name}"))
 }

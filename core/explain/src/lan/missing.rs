@@ -8,7 +8,7 @@ use model::{FindingCode, Installation, setup};
 
 use super::exposing::{expected_at, lost_url, of_container};
 use super::names::{self, Announcement};
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::runtime::Selector;
 use crate::url::Url;
 use crate::{Cause, Place, Status, Step, StepKind, containers, diagnose};
@@ -16,20 +16,20 @@ use crate::{Cause, Place, Status, Step, StepKind, containers, diagnose};
 pub(super) const LIST_URLS: &str = "To list the services and their URLs, run `trunkline status`";
 
 /// Explains a name without an answer. `was_queried` is whether a query could be sent.
-pub(super) fn explain(case: &Case<'_>, label: &str, was_queried: bool) -> Announcement {
+pub(super) fn explain(cx: &RequestContext<'_>, label: &str, was_queried: bool) -> Announcement {
     let name = format!("{label}{SUFFIX}");
-    let this = &case.inventory.this;
-    let findings = case.observer.findings();
+    let this = &cx.inventory.this;
+    let findings = cx.observer.findings();
 
-    let wanting = super::endpoints(case).filter(|endpoint| names::asks_for(endpoint, label));
+    let wanting = super::endpoints(cx).filter(|endpoint| names::asks_for(endpoint, label));
     if let Some(endpoint) = wanting.max_by_key(|endpoint| (names::holds(endpoint, label), endpoint.host == *this))
-        && let Some(network) = case.inventory.network(&endpoint.network_id)
+        && let Some(network) = cx.inventory.network(&endpoint.network_id)
     {
-        if let Some(step) = known_obstacle(case, &name, network, endpoint, &findings) {
+        if let Some(step) = known_obstacle(cx, &name, network, endpoint, &findings) {
             return Announcement::Broken(step);
         }
         if was_queried || !names::holds(endpoint, label) {
-            return Announcement::Broken(unanswered(case, label, endpoint));
+            return Announcement::Broken(unanswered(cx, label, endpoint));
         }
         let summary = format!("{} holds {name}, but no query for it could be sent", endpoint.name);
         let step = Step::ok(StepKind::Dns, Place::default(), summary).with_status(Status::Unknown);
@@ -37,16 +37,16 @@ pub(super) fn explain(case: &Case<'_>, label: &str, was_queried: bool) -> Announ
     }
 
     let symptom = format!("Nothing on the LAN answers for {name}");
-    if let Some(step) = lost_url(case, std::slice::from_ref(&name)) {
+    if let Some(step) = lost_url(cx, std::slice::from_ref(&name)) {
         return Announcement::Broken(step.note(symptom));
     }
-    if let Some(found) = &expected_at(case, &name, label) {
-        return Announcement::Broken(of_container(case, &name, found, &findings).note(symptom));
+    if let Some(found) = &expected_at(cx, &name, label) {
+        return Announcement::Broken(of_container(cx, &name, found, &findings).note(symptom));
     }
-    if let Some(container) = kept(case).filter_map(|kept| kept.name.as_ref()).find(|name| has_part(name, label)) {
-        return Announcement::Broken(removed(case, container).note(symptom));
+    if let Some(container) = kept(cx).filter_map(|kept| kept.name.as_ref()).find(|name| has_part(name, label)) {
+        return Announcement::Broken(removed(cx, container).note(symptom));
     }
-    Announcement::Unknown(unknown(case, label, symptom))
+    Announcement::Unknown(unknown(cx, label, symptom))
 }
 
 pub(super) fn not_announced(summary: String) -> Step {
@@ -54,18 +54,18 @@ pub(super) fn not_announced(summary: String) -> Step {
 }
 
 /// Returns the step for a problem that this host already knows.
-pub(super) fn of_finding(case: &Case<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
+pub(super) fn of_finding(cx: &RequestContext<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
     let summary = format!("{summary}: {}", finding.problem);
     let mut fix = finding.hint.clone().unwrap_or_else(|| "run `trunkline check`".into());
     if let Some(first) = fix.get_mut(..1) {
         first.make_ascii_uppercase();
     }
-    Step::failed(StepKind::Host, cause, case.place(&case.this_host()), summary).with_fix(fix)
+    Step::failed(StepKind::Host, cause, cx.place(&cx.this_host()), summary).with_fix(fix)
 }
 
 /// Reports a setting or a finding that keeps the DNS server from announcing `endpoint`.
 fn known_obstacle(
-    case: &Case<'_>,
+    cx: &RequestContext<'_>,
     name: &str,
     network: &NetworkView,
     endpoint: &EndpointView,
@@ -78,10 +78,10 @@ fn known_obstacle(
     }
     if !network.settings.mdns {
         let step = not_announced(format!("{summary}, because network {} has multicast DNS turned off", network.name));
-        return Some(step.with_fix(case.set_option(&network.name, "mdns", "true")));
+        return Some(step.with_fix(cx.set_option(&network.name, "mdns", "true")));
     }
-    if endpoint.host != case.inventory.this {
-        return diagnose::failed_host(case, &case.inventory.pinned_container(endpoint));
+    if endpoint.host != cx.inventory.this {
+        return diagnose::failed_host(cx, &cx.inventory.pinned_container(endpoint));
     }
 
     for finding in findings {
@@ -93,41 +93,41 @@ fn known_obstacle(
             FindingCode::DnsNotRunning => Cause::DnsServerFailed,
             _ => continue,
         };
-        return Some(of_finding(case, cause, &summary, finding));
+        return Some(of_finding(cx, cause, &summary, finding));
     }
     None
 }
 
 /// Reports that the DNS server is silent about a name of a running container.
-fn unanswered(case: &Case<'_>, label: &str, endpoint: &EndpointView) -> Step {
+fn unanswered(cx: &RequestContext<'_>, label: &str, endpoint: &EndpointView) -> Step {
     let container = &endpoint.name;
-    let host = case.inventory.host_name(&endpoint.host);
-    if endpoint.host != case.inventory.this {
+    let host = cx.inventory.host_name(&endpoint.host);
+    if endpoint.host != cx.inventory.this {
         let step = not_announced(format!("Nothing on this host's LAN answers for {label}{SUFFIX}"));
         return step.note(format!("{container} runs on {host}")).with_fix(format!("Repeat the command on {host}"));
     }
-    if is_host_name(case, label) || (!endpoint.mdns_names.is_empty() && !names::holds(endpoint, label)) {
+    if is_host_name(cx, label) || (!endpoint.mdns_names.is_empty() && !names::holds(endpoint, label)) {
         let step = not_announced(format!("{container} does not hold the name {label}{SUFFIX}"));
         let step = step.note("The names of the host, of devices and of earlier services take precedence");
         return step.with_fix(other_name(endpoint));
     }
     // A container in a crash loop does not run long enough to get its name.
-    if let Some(found) = containers::details(case, &case.inventory.pinned_container(endpoint))
-        && let Some(step) = found.stopped(case)
+    if let Some(found) = containers::details(cx, &cx.inventory.pinned_container(endpoint))
+        && let Some(step) = found.stopped(cx)
     {
         return step;
     }
 
-    let site = case.this_host();
+    let site = cx.this_host();
     let summary =
         format!("Trunkline's DNS server does not answer for {label}{SUFFIX}, although {container} is running");
-    let restart = case.observer.installation().restart_command("trunkline-dns");
-    Step::failed(StepKind::Dns, Cause::DnsServerFailed, case.place(&site), summary)
-        .with_fix(case.run_in(&site, "", &restart))
+    let restart = cx.observer.installation().restart_command("trunkline-dns");
+    Step::failed(StepKind::Dns, Cause::DnsServerFailed, cx.place(&site), summary)
+        .with_fix(cx.run_in(&site, "", &restart))
 }
 
-fn is_host_name(case: &Case<'_>, label: &str) -> bool {
-    let host = case.inventory.host_name(&case.inventory.this);
+fn is_host_name(cx: &RequestContext<'_>, label: &str) -> bool {
+    let host = cx.inventory.host_name(&cx.inventory.this);
     host.split('.').next().is_some_and(|first| first.eq_ignore_ascii_case(label))
 }
 
@@ -146,8 +146,8 @@ pub(super) fn other_name(endpoint: &EndpointView) -> String {
 }
 
 /// Returns the addresses of the containers that have left a LAN.
-fn kept<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a KeptAddress> + use<'a> {
-    let all = super::networks(case).flat_map(|it| it.kept_addresses.iter().chain(&it.remembered_addresses));
+fn kept<'a>(cx: &RequestContext<'a>) -> impl Iterator<Item = &'a KeptAddress> + use<'a> {
+    let all = super::networks(cx).flat_map(|it| it.kept_addresses.iter().chain(&it.remembered_addresses));
     all.filter(|kept| kept.host.is_none())
 }
 
@@ -157,60 +157,60 @@ fn has_part(container: &str, label: &str) -> bool {
 }
 
 /// Reports a container that had an address on the LAN, and has stopped or been removed.
-fn removed(case: &Case<'_>, name: &str) -> Step {
-    let existing = containers::on_host(case, &case.inventory.this, Selector::Name(name.to_owned()));
+fn removed(cx: &RequestContext<'_>, name: &str) -> Step {
+    let existing = containers::on_host(cx, &cx.inventory.this, Selector::Name(name.to_owned()));
     if let Some(found) = existing.first() {
-        return of_container(case, "before", found, &[]);
+        return of_container(cx, "before", found, &[]);
     }
 
-    let place = case.place(&case.this_host());
+    let place = cx.place(&cx.this_host());
     let step = Step::failed(StepKind::Process, Cause::ContainerStopped, place, format!("{name} is no longer running"));
-    if let Some(fix) = start_docker(case) {
+    if let Some(fix) = start_docker(cx) {
         return step.note("Docker is not running").with_fix(fix);
     }
     step.with_fix("Start it again. In the folder of a Compose project, run `docker compose up -d`")
 }
 
 /// Returns the advice to start Docker, if `trunkline setup` has found it on this host and it is not running.
-fn start_docker(case: &Case<'_>) -> Option<String> {
-    let mut hosts = super::networks(case).filter_map(|network| network.labels.get(setup::DOCKER_HOST_LABEL));
-    if !hosts.any(|host| host == case.inventory.this.as_str()) || !case.observer.is_docker_stopped() {
+fn start_docker(cx: &RequestContext<'_>) -> Option<String> {
+    let mut hosts = super::networks(cx).filter_map(|network| network.labels.get(setup::DOCKER_HOST_LABEL));
+    if !hosts.any(|host| host == cx.inventory.this.as_str()) || !cx.observer.is_docker_stopped() {
         return None;
     }
-    Some(match case.observer.installation() {
-        Installation::Systemd => case.run_in(&case.this_host(), "", "systemctl start docker"),
+    Some(match cx.observer.installation() {
+        Installation::Systemd => cx.run_in(&cx.this_host(), "", "systemctl start docker"),
         _ => "Start Docker".into(),
     })
 }
 
 /// Reports the container that last had `address`.
-pub(crate) fn former_owner(case: &Case<'_>, address: IpAddr) -> Option<Step> {
-    let name = kept(case).find(|kept| kept.address == address)?.name.as_ref()?;
-    Some(removed(case, name))
+pub(crate) fn former_owner(cx: &RequestContext<'_>, address: IpAddr) -> Option<Step> {
+    let name = kept(cx).find(|kept| kept.address == address)?.name.as_ref()?;
+    Some(removed(cx, name))
 }
 
 /// Reports a name that no container has.
-fn unknown(case: &Case<'_>, label: &str, symptom: String) -> Step {
+fn unknown(cx: &RequestContext<'_>, label: &str, symptom: String) -> Step {
     let step = Step::failed(StepKind::Dns, Cause::DnsNameNotFound, Place::default(), symptom);
-    if super::networks(case).next().is_none() {
+    if super::networks(cx).next().is_none() {
         let step = not_announced(format!("This host has no network on a LAN on which to find {label}{SUFFIX}"));
         return step.with_fix("Run `trunkline setup`");
     }
-    if is_host_name(case, label) {
+    if is_host_name(cx, label) {
         let step = step.note("That is the name of this host, and Trunkline announces only containers");
         return step.with_fix("Use the host's address, or install Avahi on it");
     }
 
-    let held = super::endpoints(case).flat_map(|endpoint| &endpoint.mdns_names);
+    let held = super::endpoints(cx).flat_map(|endpoint| &endpoint.mdns_names);
     let Some(nearest) = model::option::nearest(label, held.filter_map(|name| name.strip_suffix(SUFFIX))) else {
-        return match start_docker(case) {
+        return match start_docker(cx) {
             Some(fix) => step.note("A container may have that name, but Docker is not running").with_fix(fix),
-            None if case.unknown_runtime().is_some() => step.with_fix(LIST_URLS),
+            None if cx.unknown_runtime().is_some() => step.with_fix(LIST_URLS),
             None => step.note("No container on this host has that name").with_fix(LIST_URLS),
         };
     };
     let host = format!("{nearest}{SUFFIX}");
-    match &case.url {
+    match &cx.url {
         Some(url) => step.with_fix(format!("Open {} instead", Url { host, ..url.clone() })),
         None => step.with_fix(format!("Use {host} instead")),
     }

@@ -16,8 +16,8 @@ pub(crate) use missing::former_owner;
 use model::view::{EndpointView, NetworkView};
 use model::{DriverKind, Family, Subject};
 
-use crate::case::Case;
-use crate::inventory::Side;
+use crate::context::RequestContext;
+use crate::inventory::PathEnd;
 use crate::observation::Route;
 use crate::path::{Path, Tested};
 use crate::{Cause, Direction, Place, Status, Step, StepKind, containers, step};
@@ -29,18 +29,18 @@ pub(crate) const DEVICE: &str = "LAN device";
 const CLIENT_ID: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0x7472, 0x756e, 0x6b6c, 0x696e);
 
 /// Returns the networks that devices on a LAN can reach.
-pub(crate) fn networks<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NetworkView> + use<'a> {
-    case.inventory.networks.iter().filter(|network| network.driver != DriverKind::Overlay)
+pub(crate) fn networks<'a>(cx: &RequestContext<'a>) -> impl Iterator<Item = &'a NetworkView> + use<'a> {
+    cx.inventory.networks.iter().filter(|network| network.driver != DriverKind::Overlay)
 }
 
-pub(crate) fn endpoints<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a EndpointView> + use<'a> {
-    networks(case).flat_map(|network| &network.endpoints)
+pub(crate) fn endpoints<'a>(cx: &RequestContext<'a>) -> impl Iterator<Item = &'a EndpointView> + use<'a> {
+    networks(cx).flat_map(|network| &network.endpoints)
 }
 
-/// Returns the endpoint through which `side` has `address` on a LAN.
-pub(crate) fn endpoint_at<'a>(case: &Case<'_>, side: &Side<'a>, address: IpAddr) -> Option<&'a EndpointView> {
-    let endpoint = side.endpoints.iter().copied().find(|endpoint| endpoint.ips().any(|own| own == address))?;
-    if case.inventory.is_overlay(&endpoint.network_id) { None } else { Some(endpoint) }
+/// Returns the endpoint through which `end` has `address` on a LAN.
+pub(crate) fn endpoint_at<'a>(cx: &RequestContext<'_>, end: &PathEnd<'a>, address: IpAddr) -> Option<&'a EndpointView> {
+    let endpoint = end.endpoints.iter().copied().find(|endpoint| endpoint.ips().any(|own| own == address))?;
+    if cx.inventory.is_overlay(&endpoint.network_id) { None } else { Some(endpoint) }
 }
 
 /// Returns whether `address` is that of the simulated client, for which nothing else answers.
@@ -49,25 +49,23 @@ pub(crate) fn is_simulated(address: IpAddr) -> bool {
 }
 
 /// Tests `path`, whose source is any device on the LAN.
-pub(crate) fn test<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
+pub(crate) fn test<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Tested {
     let to = path.to.ip();
-    if let Some(endpoint) = endpoint_at(case, path.entry.as_ref().unwrap_or(&path.destination), to) {
-        return simulate(case, path, endpoint)
-            .or_else(|| broken(case, endpoint))
-            .unwrap_or_else(|| from_host(case, path));
+    if let Some(endpoint) = endpoint_at(cx, path.entry.as_ref().unwrap_or(&path.destination), to) {
+        return simulate(cx, path, endpoint).or_else(|| broken(cx, endpoint)).unwrap_or_else(|| from_host(cx, path));
     }
 
-    let is_internal = path.destination.is_container() && case.inventory.host_with(to).is_none();
-    let is_published = case.route_to(&case.this_host(), to) == Some(Route::Local);
-    if to.is_loopback() || (is_internal && !is_published && !is_in_subnets(case, to)) {
-        return Tested { steps: vec![internal(case, path)], verified: false };
+    let is_internal = path.destination.is_container() && cx.inventory.host_with(to).is_none();
+    let is_published = cx.route_to(&cx.this_host(), to) == Some(Route::Local);
+    if to.is_loopback() || (is_internal && !is_published && !is_in_subnets(cx, to)) {
+        return Tested { steps: vec![internal(cx, path)], verified: false };
     }
 
-    let mut tested = from_host(case, path);
+    let mut tested = from_host(cx, path);
     if path.destination.site.is_none()
         && let Some(step) = tested.steps.iter_mut().find(|step| step.status == Status::Failed)
     {
-        *step = stray(case, to, step.clone());
+        *step = stray(cx, to, step.clone());
     }
     tested
 }
@@ -93,10 +91,10 @@ pub(crate) fn routers(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> {
     leased.map(IpAddr::V4).chain(endpoint.gateways.iter().copied())
 }
 
-fn simulate<'a>(case: &'a Case<'a>, path: &mut Path<'a>, endpoint: &EndpointView) -> Option<Tested> {
+fn simulate<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>, endpoint: &EndpointView) -> Option<Tested> {
     let (subnet, from) = client(endpoint, path.to.ip())?;
     let mut simulated = Path { from: Some(from), ..path.clone() };
-    let mut steps = simulated.test(case).steps;
+    let mut steps = simulated.test(cx).steps;
     path.destination = simulated.destination;
     if steps.is_empty() {
         return None;
@@ -112,12 +110,12 @@ fn simulate<'a>(case: &'a Case<'a>, path: &mut Path<'a>, endpoint: &EndpointView
 }
 
 /// Reports a known fault of an endpoint that cannot even receive a simulated request.
-fn broken(case: &Case<'_>, endpoint: &EndpointView) -> Option<Tested> {
-    let findings = case.observer.findings();
+fn broken(cx: &RequestContext<'_>, endpoint: &EndpointView) -> Option<Tested> {
+    let findings = cx.observer.findings();
     let finding = findings.iter().find(|it| it.object == Subject::Endpoint && it.name == endpoint.name)?;
     let summary = format!("{} has no working interface on network {}", endpoint.name, endpoint.network);
-    let step = missing::of_finding(case, Cause::InterfaceMissing, &summary, finding);
-    (endpoint.host == case.inventory.this).then(|| Tested { steps: vec![step], verified: false })
+    let step = missing::of_finding(cx, Cause::InterfaceMissing, &summary, finding);
+    (endpoint.host == cx.inventory.this).then(|| Tested { steps: vec![step], verified: false })
 }
 
 /// Adapts a failure of the client `from` to the `subnet` that it stands for.
@@ -154,14 +152,14 @@ fn widen(fix: &str, client: IpAddr, subnet: IpNet) -> String {
 }
 
 /// Sends the probe from this host, which proves less if the destination is on it.
-fn from_host<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
-    let source = case.inventory.host(&case.inventory.this);
+fn from_host<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Tested {
+    let source = cx.inventory.host(&cx.inventory.this);
     let host = source.name.clone();
     let mut substitute = Path { source, ..path.clone() };
-    let mut tested = substitute.test(case);
+    let mut tested = substitute.test(cx);
     path.destination = substitute.destination;
 
-    let is_here = path.destination.site.as_ref().is_some_and(|site| site.host == case.inventory.this);
+    let is_here = path.destination.site.as_ref().is_some_and(|site| site.host == cx.inventory.this);
     let summary = if tested.steps.iter().any(|step| step.cause == Some(Cause::Isolated)) {
         tested = Tested::default();
         format!("A request from the LAN cannot be simulated, and {host} is isolated from {}", path.destination.name)
@@ -177,52 +175,52 @@ fn from_host<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Tested {
 }
 
 /// Returns the LAN's known subnets in the family of `address`.
-fn subnets(case: &Case<'_>, address: IpAddr) -> Vec<IpNet> {
-    let configured = networks(case).flat_map(|network| &network.subnets).map(|used| used.subnet.prefix);
-    let assigned = endpoints(case).flat_map(|endpoint| endpoint.addresses.iter().chain(&endpoint.advertised));
+fn subnets(cx: &RequestContext<'_>, address: IpAddr) -> Vec<IpNet> {
+    let configured = networks(cx).flat_map(|network| &network.subnets).map(|used| used.subnet.prefix);
+    let assigned = endpoints(cx).flat_map(|endpoint| endpoint.addresses.iter().chain(&endpoint.advertised));
     let mut all: Vec<IpNet> = configured.chain(assigned.map(IpNet::trunc)).collect();
     all.retain(|subnet| Family::of(subnet.addr()) == Family::of(address));
     IpNet::aggregate(&all)
 }
 
-pub(crate) fn is_in_subnets(case: &Case<'_>, address: IpAddr) -> bool {
-    subnets(case, address).iter().any(|subnet| subnet.contains(&address))
+pub(crate) fn is_in_subnets(cx: &RequestContext<'_>, address: IpAddr) -> bool {
+    subnets(cx, address).iter().any(|subnet| subnet.contains(&address))
 }
 
 /// Reports an address that means something only on its host or in its overlay.
-fn internal(case: &Case<'_>, path: &Path<'_>) -> Step {
+fn internal(cx: &RequestContext<'_>, path: &Path<'_>) -> Step {
     let to = path.to.ip();
-    let side = &path.destination;
+    let end = &path.destination;
     let summary = format!("{to} is not in the LAN's subnet, so other devices cannot reach it");
     let step = Step::failed(StepKind::Address, Cause::OutsideLan, Place::default(), summary);
     if to.is_loopback() {
         return step.note("On each device, it is that device itself").with_fix(missing::LIST_URLS);
     }
 
-    let fix = match containers::details(case, side) {
-        Some(found) => exposing::way_to(case, &found),
-        None => format!("Connect {} to a network on the LAN, or publish its port", side.name),
+    let fix = match containers::details(cx, end) {
+        Some(found) => exposing::way_to(cx, &found),
+        None => format!("Connect {} to a network on the LAN, or publish its port", end.name),
     };
-    step.note(format!("It is the address of {} on a bridge or an overlay", side.name)).with_fix(fix)
+    step.note(format!("It is the address of {} on a bridge or an overlay", end.name)).with_fix(fix)
 }
 
 /// Completes the `symptom` of an address that no container or host has, which may be out of date.
-fn stray(case: &Case<'_>, to: IpAddr, symptom: Step) -> Step {
+fn stray(cx: &RequestContext<'_>, to: IpAddr, symptom: Step) -> Step {
     use Cause::{GatewayUnreachable, IcmpError, NeighborUnreachable, NoRoute, PacketLost};
 
     if symptom.cause == Some(NeighborUnreachable)
-        && let Some(step) = former_owner(case, to)
+        && let Some(step) = former_owner(cx, to)
     {
         return step.note(symptom.summary);
     }
 
-    let known = subnets(case, to);
+    let known = subnets(cx, to);
     let is_silent = matches!(symptom.cause, Some(GatewayUnreachable | IcmpError | NoRoute | PacketLost));
     let is_private = match to {
         IpAddr::V4(address) => address.is_private(),
         IpAddr::V6(address) => address.is_unique_local(),
     };
-    let step = if is_silent && is_private && !known.is_empty() && !is_in_subnets(case, to) {
+    let step = if is_silent && is_private && !known.is_empty() && !is_in_subnets(cx, to) {
         let summary = format!("{to} is not in the LAN's subnet {}, and does not respond", step::list(known));
         Step::failed(StepKind::Address, Cause::OutsideLan, Place::default(), summary).note(symptom.summary)
     } else if symptom.cause == Some(NeighborUnreachable) {
@@ -231,8 +229,8 @@ fn stray(case: &Case<'_>, to: IpAddr, symptom: Step) -> Step {
         return symptom;
     };
 
-    let name = case.url.as_ref().map(|url| url.host.as_str()).filter(|host| host.parse::<IpAddr>().is_err());
-    step.with_fix(match (name, name.and_then(|name| names::url_of_namesake(case, name))) {
+    let name = cx.url.as_ref().map(|url| url.host.as_str()).filter(|host| host.parse::<IpAddr>().is_err());
+    step.with_fix(match (name, name.and_then(|name| names::url_of_namesake(cx, name))) {
         (Some(name), Some(url)) => format!("Open {url} instead, or correct the DNS record of {name}"),
         (Some(name), None) => format!("Correct the DNS record of {name}, or check that the device is running"),
         _ => format!("Check the address, and that its device is running. {}", missing::LIST_URLS),

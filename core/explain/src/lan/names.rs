@@ -7,9 +7,9 @@ use model::view::EndpointView;
 use model::{compose, web};
 
 use super::missing;
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::destination::validate;
-use crate::inventory::{Side, Site};
+use crate::inventory::{PathEnd, Site};
 use crate::observation::Space;
 use crate::query::{Action, Answer};
 use crate::runtime::Selector;
@@ -35,16 +35,16 @@ pub(crate) fn label(name: &str) -> Option<String> {
     if label.is_empty() || label.contains('.') { None } else { Some(label.to_owned()) }
 }
 
-pub(crate) fn resolve(case: &Case<'_>, label: &str) -> Announcement {
-    let answer = ask(case, label);
+pub(crate) fn resolve(cx: &RequestContext<'_>, label: &str) -> Announcement {
+    let answer = ask(cx, label);
     let addresses = answer.clone().unwrap_or_default();
     if addresses.is_empty() {
-        return missing::explain(case, label, answer.is_some());
+        return missing::explain(cx, label, answer.is_some());
     }
 
     let summary = format!("{label}{SUFFIX} is {} according to multicast DNS", step::list(&addresses));
     let step = Step::ok(StepKind::Dns, Place::default(), summary);
-    match conflict(case, label, &addresses) {
+    match conflict(cx, label, &addresses) {
         Some(conflict) if conflict.status == Status::Failed => Announcement::Broken(conflict.note(step.summary)),
         Some(conflict) => Announcement::Found(addresses, conflict.note(step.summary)),
         None => Announcement::Found(addresses, step),
@@ -54,9 +54,9 @@ pub(crate) fn resolve(case: &Case<'_>, label: &str) -> Announcement {
 /// Queries each LAN. Returns `None` if no query could be sent.
 ///
 /// A container's interface reaches the DNS server as a device does. Only the parent reaches the host's own responder.
-fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
-    let this = &case.inventory.this;
-    let mut networks: Vec<_> = super::networks(case).collect();
+fn ask(cx: &RequestContext<'_>, label: &str) -> Option<Vec<IpAddr>> {
+    let this = &cx.inventory.this;
+    let mut networks: Vec<_> = super::networks(cx).collect();
     networks.sort_by_key(|network| !network.endpoints.iter().any(|endpoint| asks_for(endpoint, label)));
 
     let mut senders = Vec::new();
@@ -67,14 +67,14 @@ fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
         {
             senders.push((Site { host: this.clone(), space: Space::Container(endpoint.id.clone()) }, link.clone()));
         }
-        senders.push((case.this_host(), network.parent.clone()));
+        senders.push((cx.this_host(), network.parent.clone()));
     }
     senders.dedup();
 
     let mut result = None;
     for (site, interface) in senders {
         let query = Action::MulticastDns { interface, label: label.to_owned() };
-        let Some(Answer::Addresses(mut addresses)) = case.act(&site, query) else { continue };
+        let Some(Answer::Addresses(mut addresses)) = cx.act(&site, query) else { continue };
         addresses.retain(|address| validate(*address, None).is_ok());
         if !addresses.is_empty() {
             return Some(addresses);
@@ -85,15 +85,15 @@ fn ask(case: &Case<'_>, label: &str) -> Option<Vec<IpAddr>> {
 }
 
 /// Returns the LAN's `answer` with the `addresses` of `name` if the programs on `host` get it too, or else why not.
-pub(crate) fn on_host(case: &Case<'_>, host: &Site, name: &str, addresses: &[IpAddr], answer: Step) -> Step {
+pub(crate) fn on_host(cx: &RequestContext<'_>, host: &Site, name: &str, addresses: &[IpAddr], answer: Step) -> Step {
     let fail = |cause, problem: &str| {
-        let summary = format!("Programs on {} {problem}", case.name(host));
-        Step::failed(StepKind::Dns, cause, case.place(host), summary).note(answer.summary.clone())
+        let summary = format!("Programs on {} {problem}", cx.name(host));
+        Step::failed(StepKind::Dns, cause, cx.place(host), summary).note(answer.summary.clone())
     };
     let fix =
         format!("Install an mDNS client, such as libnss-mdns, or use the address {}", step::list(addresses.first()));
 
-    match case.act(host, Action::SystemLookup(name.to_owned())) {
+    match cx.act(host, Action::SystemLookup(name.to_owned())) {
         Some(Answer::Addresses(own)) if own.iter().any(|address| addresses.contains(address)) => answer,
         Some(Answer::Addresses(own)) if own.is_empty() => {
             fail(Cause::DnsNameNotFound, &format!("cannot resolve {name}")).with_fix(fix)
@@ -107,7 +107,7 @@ pub(crate) fn on_host(case: &Case<'_>, host: &Site, name: &str, addresses: &[IpA
 }
 
 /// Reports a `source` that the `answer` with `addresses` does not reach.
-pub(crate) fn not_received(source: &Side<'_>, addresses: &[IpAddr], answer: Step) -> Step {
+pub(crate) fn not_received(source: &PathEnd<'_>, addresses: &[IpAddr], answer: Step) -> Step {
     let summary = format!("{} is not on the LAN, so multicast DNS does not reach it", source.name);
     let fix = format!("Use the address {}, or a name in your DNS server", step::list(addresses.first()));
     Step::failed(StepKind::Dns, Cause::DnsNameNotFound, Place::default(), summary).note(answer.summary).with_fix(fix)
@@ -131,9 +131,9 @@ pub(super) fn asks_for(endpoint: &EndpointView, label: &str) -> bool {
 }
 
 /// Returns the URL of the service that has the first label of `name`.
-pub(crate) fn url_of_namesake(case: &Case<'_>, name: &str) -> Option<String> {
+pub(crate) fn url_of_namesake(cx: &RequestContext<'_>, name: &str) -> Option<String> {
     let label = name.split('.').next()?;
-    super::endpoints(case).find(|endpoint| holds(endpoint, label)).and_then(url_of)
+    super::endpoints(cx).find(|endpoint| holds(endpoint, label)).and_then(url_of)
 }
 
 /// Returns the endpoint's URL, assuming port 80 if it declares no web port.
@@ -147,11 +147,11 @@ pub(super) fn host_of(endpoint: &EndpointView) -> Option<String> {
 }
 
 /// Reports a container that the user may mean, although the name leads to `addresses`.
-fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> {
+fn conflict(cx: &RequestContext<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> {
     let has_answered = |endpoint: &&EndpointView| endpoint.ips().any(|own| addresses.contains(&own));
-    let holder = super::endpoints(case).find(has_answered);
+    let holder = super::endpoints(cx).find(has_answered);
     let owner = match holder {
-        Some(endpoint) => describe(case, endpoint),
+        Some(endpoint) => describe(cx, endpoint),
         None => format!("the device at {}", addresses.first()?),
     };
     let taken = |loser: &str| {
@@ -159,9 +159,9 @@ fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> 
         Step::failed(StepKind::Dns, Cause::NameConflict, Place::default(), summary)
     };
 
-    let local = || super::endpoints(case).filter(|endpoint| endpoint.host == case.inventory.this);
+    let local = || super::endpoints(cx).filter(|endpoint| endpoint.host == cx.inventory.this);
     if let Some(own) = local().find(|endpoint| holds(endpoint, label))
-        && let Some(rival) = addresses.iter().find_map(|address| rival(case, label, own, *address))
+        && let Some(rival) = addresses.iter().find_map(|address| rival(cx, label, own, *address))
     {
         let summary = format!("Both {} and {rival} answer for {label}{SUFFIX}", own.name);
         let step = Step::failed(StepKind::Dns, Cause::NameConflict, Place::default(), summary);
@@ -182,25 +182,25 @@ fn conflict(case: &Case<'_>, label: &str, addresses: &[IpAddr]) -> Option<Step> 
 
     // The name of a stopped container passes to the next one that asks for it.
     let project = holder.and_then(|endpoint| endpoint.labels.project());
-    let named = containers::on_host(case, &case.inventory.this, Selector::Name(label.to_owned()));
+    let named = containers::on_host(cx, &cx.inventory.this, Selector::Name(label.to_owned()));
     let stopped = named.iter().find(|found| !found.is_running() && found.container.project.as_deref() != project)?;
-    let reason = stopped.stopped(case)?.summary;
+    let reason = stopped.stopped(cx)?.summary;
     let fix = format!("If you mean {}, give it a name of its own, and start it", stopped.container.name);
     Some(taken(&stopped.container.name).with_status(Status::Warning).note(reason).with_fix(fix))
 }
 
 /// Names a container, with its host if that is another, because it often has a namesake here.
-fn describe(case: &Case<'_>, endpoint: &EndpointView) -> String {
-    if endpoint.host == case.inventory.this {
+fn describe(cx: &RequestContext<'_>, endpoint: &EndpointView) -> String {
+    if endpoint.host == cx.inventory.this {
         return format!("container {}", endpoint.name);
     }
-    format!("container {} on {}", endpoint.name, case.name(&Site::host(&endpoint.host)))
+    format!("container {} on {}", endpoint.name, cx.name(&Site::host(&endpoint.host)))
 }
 
 /// Describes the owner of `address`, unless it shares the name `label` with its `holder` as a replica.
-fn rival(case: &Case<'_>, label: &str, holder: &EndpointView, address: IpAddr) -> Option<String> {
-    if let Some(other) = super::endpoints(case).find(|endpoint| endpoint.ips().any(|own| own == address)) {
-        return if asks_for(other, label) { None } else { Some(describe(case, other)) };
+fn rival(cx: &RequestContext<'_>, label: &str, holder: &EndpointView, address: IpAddr) -> Option<String> {
+    if let Some(other) = super::endpoints(cx).find(|endpoint| endpoint.ips().any(|own| own == address)) {
+        return if asks_for(other, label) { None } else { Some(describe(cx, other)) };
     }
 
     // A responder in the container can know more IPv6 addresses than the records do.

@@ -4,11 +4,11 @@ use model::view::EndpointView;
 use model::web::Scheme;
 use model::{PortMap, PortProtocol};
 
-use crate::case::Case;
 use crate::containers::ports::Closed;
 use crate::containers::{self, Found};
+use crate::context::RequestContext;
 use crate::diagnose::Leg;
-use crate::inventory::Side;
+use crate::inventory::PathEnd;
 use crate::runtime::Selector;
 use crate::url::Url;
 use crate::{Cause, Direction, Step, StepKind};
@@ -17,31 +17,31 @@ use crate::{Cause, Direction, Step, StepKind};
 pub(crate) fn mapping(leg: &Leg<'_>) -> Option<Step> {
     let hop = leg.trail.last().filter(|hop| !hop.seen.outgoing && Some(hop.at.site) == leg.to.site.as_ref())?;
     let asked = hop.seen.destination;
-    let port = leg.case.inventory.socket_behind(leg.to, leg.flow.protocol, asked).port();
+    let port = leg.cx.inventory.socket_behind(leg.to, leg.flow.protocol, asked).port();
     if leg.direction != Direction::Request || port == asked.port() {
         return None;
     }
     let summary = format!("Port {} is forwarded to port {port} of {}", asked.port(), leg.to.name);
-    Some(Step::ok(StepKind::Nat, leg.case.place(hop.at.site), summary))
+    Some(Step::ok(StepKind::Nat, leg.cx.place(hop.at.site), summary))
 }
 
 /// Describes a request that one of Trunkline's rules stops because its port is not meant for the LAN.
 pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
+    let cx = leg.cx;
     let site = leg.to.site.as_ref()?;
-    super::endpoint_at(case, leg.to, leg.flow.destination.ip())?;
+    super::endpoint_at(cx, leg.to, leg.flow.destination.ip())?;
     let protocol = leg.flow.protocol.with_ports()?;
-    let state = leg.round.states.get(site)?;
+    let state = leg.capture.states.get(site)?;
     let block = state.blocks.iter().find(|block| block.location.contains("trunkline-ports-"))?;
     if block.packet?.1 != Direction::Request || leg.direction != Direction::Request {
         return None;
     }
 
     let name = &leg.to.name;
-    let port = case.inventory.socket_behind(leg.to, leg.flow.protocol, leg.flow.destination).port();
+    let port = cx.inventory.socket_behind(leg.to, leg.flow.protocol, leg.flow.destination).port();
     let fail = |reason: &str| {
         let summary = format!("Port {port} of {name} is closed {reason}");
-        Step::failed(StepKind::Firewall, Cause::PortClosed, case.place(site), summary)
+        Step::failed(StepKind::Firewall, Cause::PortClosed, cx.place(site), summary)
     };
     let suffix = if protocol == PortProtocol::Udp { "/udp" } else { "" };
     let publish = format!("To open it, publish it as \"{port}:{port}{suffix}\", and recreate {name}");
@@ -52,7 +52,7 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
         return None;
     }
 
-    let published = containers::details(case, leg.to).map(|found| found.container.published).unwrap_or_default();
+    let published = containers::details(cx, leg.to).map(|found| found.container.published).unwrap_or_default();
     let own = published.iter().find(|ports| ports.protocol == protocol && ports.endpoint_ports().contains(&port));
     if let Some(address) = own.and_then(|ports| ports.address) {
         return Some(fail(&format!("on the LAN, because it is published only on {address}")).with_fix(publish));
@@ -64,19 +64,19 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
         return Some(step.with_fix(publish));
     }
     let closed = Closed { address: leg.flow.destination.ip(), protocol, port, is_forwarded: false, open };
-    Some(step.with_fix(fix_for_url(case, leg.to, &closed).unwrap_or(publish)))
+    Some(step.with_fix(fix_for_url(cx, leg.to, &closed).unwrap_or(publish)))
 }
 
 /// Returns the fix for a mapping that leads from the port on which the container listens to the `closed` one. On its
 /// own address, neither number works then.
-pub(crate) fn reversed(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<String> {
-    let map = PortMap::new(&super::endpoint_at(case, side, closed.address)?.published);
+pub(crate) fn reversed(cx: &RequestContext<'_>, end: &PathEnd<'_>, closed: &Closed) -> Option<String> {
+    let map = PortMap::new(&super::endpoint_at(cx, end, closed.address)?.published);
     let target = |port| map.target(closed.protocol, port);
     let are_all_diverted = closed.open.iter().all(|port| !closed.open.contains(&target(*port)));
     let mut diverted = closed.open.iter().copied().filter(|port| target(*port) != *port);
     let open = diverted.find(|port| are_all_diverted || target(*port) == closed.port)?;
     let other = target(open);
-    Some(format!("Replace \"{open}:{other}\" with \"{other}:{open}\" in the ports of {}, and recreate it", side.name))
+    Some(format!("Replace \"{open}:{other}\" with \"{other}:{open}\" in the ports of {}, and recreate it", end.name))
 }
 
 /// Returns `url` with a port that leads to one of the `open` ones.
@@ -89,16 +89,16 @@ fn working_url(url: &Url, endpoint: &EndpointView, open: &[u16]) -> Option<Url> 
 }
 
 /// Returns the fix for a URL whose port leads to no listener, if the container listens on another.
-pub(crate) fn fix_for_url(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<String> {
-    let url = case.url.as_ref()?;
-    let Some(endpoint) = super::endpoint_at(case, side, closed.address) else {
-        return super::exposed::other_port(case, url, &closed.open);
+pub(crate) fn fix_for_url(cx: &RequestContext<'_>, end: &PathEnd<'_>, closed: &Closed) -> Option<String> {
+    let url = cx.url.as_ref()?;
+    let Some(endpoint) = super::endpoint_at(cx, end, closed.address) else {
+        return super::exposed::other_port(cx, url, &closed.open);
     };
     if let Some(other) = working_url(url, endpoint, &closed.open) {
         return Some(format!("Open {other} instead"));
     }
 
-    let name = &side.name;
+    let name = &end.name;
     let port = closed.open.iter().copied().find(|port| expose::may_serve_web(*port))?;
 
     let other = Url::of(&url.host, port);
@@ -115,25 +115,25 @@ pub(crate) fn fix_for_url(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> 
     Some(format!("Open {other} instead"))
 }
 
-/// Reports a container that should serve `port` in the network of `side`, but has stopped or was left behind by a
+/// Reports a container that should serve `port` in the network of `end`, but has stopped or was left behind by a
 /// restart.
-pub(crate) fn missing_sidecar(case: &Case<'_>, side: &Side<'_>, closed: &Closed) -> Option<Step> {
-    let host = &side.site.as_ref()?.host;
-    let sidecars = containers::on_host(case, host, Selector::Sidecars(side.name.clone()));
+pub(crate) fn missing_sidecar(cx: &RequestContext<'_>, end: &PathEnd<'_>, closed: &Closed) -> Option<Step> {
+    let host = &end.site.as_ref()?.host;
+    let sidecars = containers::on_host(cx, host, Selector::Sidecars(end.name.clone()));
     let mut candidates = sidecars.iter().filter(|found| {
         let exposed = &found.container.exposed;
         exposed.is_empty() || exposed.contains(&(closed.protocol, closed.port))
     });
-    candidates.find_map(|found| found.obstacle(case))
+    candidates.find_map(|found| found.obstacle(cx))
 }
 
 /// Returns the name and URL of a container among `all` that has `port` on the LAN, if a URL asks the host for it.
-pub(crate) fn moved_to_lan(case: &Case<'_>, all: &[Found], port: u16) -> Option<(String, Url)> {
-    let url = case.url.as_ref()?;
-    let endpoint = super::endpoints(case).find(|endpoint| {
+pub(crate) fn moved_to_lan(cx: &RequestContext<'_>, all: &[Found], port: u16) -> Option<(String, Url)> {
+    let url = cx.url.as_ref()?;
+    let endpoint = super::endpoints(cx).find(|endpoint| {
         let is_listed = all.iter().any(|found| found.container.name == endpoint.name);
         let is_mapped = endpoint.published.iter().any(|ports| ports.endpoint_ports().contains(&port));
-        endpoint.host == case.inventory.this && endpoint.owner.is_some() && (is_listed || is_mapped)
+        endpoint.host == cx.inventory.this && endpoint.owner.is_some() && (is_listed || is_mapped)
     })?;
     let host = super::names::host_of(endpoint)?;
     Some((endpoint.name.clone(), Url { host, ..url.clone() }))

@@ -6,13 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 
 pub(crate) use observe::to_trace;
 
-use crate::case::Case;
+use crate::capture::{Hop, ProbeCapture};
+use crate::context::RequestContext;
 use crate::diagnose::{self, Leg, Loss, asymmetry, firewall_block};
-use crate::inventory::Side;
+use crate::inventory::PathEnd;
 use crate::loss::{self, Sample};
 use crate::observation::{Class, Route, Space};
 use crate::query::Outcome;
-use crate::round::{Hop, Round};
 use crate::trail::{self, Handoff};
 use crate::{
     Cause, Direction, Place, Protocol, Status, Step, StepKind, address, containers, lan, mtu, narrate, network_policy,
@@ -20,14 +20,14 @@ use crate::{
 
 #[derive(Clone)]
 pub(crate) struct Path<'a> {
-    pub(crate) source: Side<'a>,
-    pub(crate) destination: Side<'a>,
+    pub(crate) source: PathEnd<'a>,
+    pub(crate) destination: PathEnd<'a>,
     pub(crate) protocol: Protocol,
     /// The source address, or `None` to let the kernel choose it.
     pub(crate) from: Option<IpAddr>,
     pub(crate) to: SocketAddr,
     /// The exposed address that `to` is, if the request passes its namespace on the way to `destination`.
-    pub(crate) entry: Option<Side<'a>>,
+    pub(crate) entry: Option<PathEnd<'a>>,
 }
 
 #[derive(Default)]
@@ -39,20 +39,20 @@ pub(crate) struct Tested {
 
 impl<'a> Path<'a> {
     /// Tests the path. Learns the source address, and the container behind a published port.
-    pub(crate) fn test(&mut self, case: &'a Case<'a>) -> Tested {
-        let Some((round, outcome, retried)) = self.observe(case) else { return Tested::default() };
+    pub(crate) fn test(&mut self, cx: &'a RequestContext<'a>) -> Tested {
+        let Some((capture, outcome, retried)) = self.observe(cx) else { return Tested::default() };
         if outcome == Outcome::NoFreePort {
-            return Tested { steps: no_free_port(case, &round, &self.source).into_iter().collect(), verified: false };
+            return Tested { steps: no_free_port(cx, &capture, &self.source).into_iter().collect(), verified: false };
         }
 
-        let request = trail::of_class(&round, self.source.site.as_ref(), Class::Request);
+        let request = trail::of_class(&capture, self.source.site.as_ref(), Class::Request);
         self.from = self.from.or(request.first().map(|hop| hop.seen.source.ip()));
-        let leg = self.leg(case, &round, &request);
+        let leg = self.leg(cx, &capture, &request);
         let mut tested = self.describe(&leg, &outcome);
 
         if tested.verified {
             if retried {
-                tested.steps.push(lossy(case, &round));
+                tested.steps.push(lossy(cx, &capture));
             }
             self.check_working(&leg, &mut tested);
         } else if outcome != Outcome::Completed
@@ -66,28 +66,28 @@ impl<'a> Path<'a> {
     }
 
     /// Returns the request's leg.
-    fn leg<'b>(&'b self, case: &'b Case<'b>, round: &'b Round, trail: &'b [Hop<'b>]) -> Leg<'b> {
+    fn leg<'b>(&'b self, cx: &'b RequestContext<'b>, capture: &'b ProbeCapture, trail: &'b [Hop<'b>]) -> Leg<'b> {
         let from = &self.source;
         // Until the request has reached an exposed address, that is what must receive it.
-        let is_ahead = |entry: &&Side<'_>| trail.iter().all(|hop| Some(hop.at.site) != entry.site.as_ref());
+        let is_ahead = |entry: &&PathEnd<'_>| trail.iter().all(|hop| Some(hop.at.site) != entry.site.as_ref());
         let to = self.entry.as_ref().filter(is_ahead).unwrap_or(&self.destination);
         let origin = self.source.site.as_ref();
-        Leg { case, round, direction: Direction::Request, from, to, origin, flow: round.flow, trail }
+        Leg { cx, capture, direction: Direction::Request, from, to, origin, flow: capture.flow, trail }
     }
 
     /// Returns the steps of one probe.
     fn describe(&self, leg: &Leg<'_>, outcome: &Outcome) -> Tested {
-        let case = leg.case;
-        let round = leg.round;
+        let cx = leg.cx;
+        let capture = leg.capture;
         let request = leg.trail;
 
-        let leases = [&self.source, &self.destination].map(|side| address::lease_at_risk(case, round, side));
+        let leases = [&self.source, &self.destination].map(|end| address::lease_at_risk(cx, capture, end));
         let mut tested = Tested { steps: leases.into_iter().flatten().collect(), verified: false };
         tested.steps.dedup();
 
-        let is_answered = *outcome == Outcome::Completed || round.hops_of(Class::Reply).next().is_some();
-        let hidden = if is_answered { rewritten(case, round, request) } else { None };
-        if !is_answered || (hidden.is_none() && self.is_impostor(round)) {
+        let is_answered = *outcome == Outcome::Completed || capture.hops_of(Class::Reply).next().is_some();
+        let hidden = if is_answered { rewritten(cx, capture, request) } else { None };
+        if !is_answered || (hidden.is_none() && self.is_impostor(capture)) {
             let mut steps = lost(leg);
             if is_answered
                 && let Some(step) = steps.last_mut()
@@ -102,7 +102,7 @@ impl<'a> Path<'a> {
         if let Some(step) = network_policy::passed(leg, policy::Direction::Egress) {
             tested.steps.push(step);
         }
-        tested.steps.extend(narrate::narrate(case, round, request));
+        tested.steps.extend(narrate::narrate(cx, capture, request));
         if let Some(step) = network_policy::passed(leg, policy::Direction::Ingress) {
             tested.steps.push(step);
         }
@@ -114,31 +114,31 @@ impl<'a> Path<'a> {
         if let Some(step) = diagnose::intercepted(leg) {
             tested.steps.push(step);
         }
-        tested.steps.extend(self.delivery(case, round, visible));
+        tested.steps.extend(self.delivery(cx, capture, visible));
         tested.verified = self.follow_reply(leg, outcome, &mut tested.steps);
         tested
     }
 
     /// Returns whether the destination was watched, and did not send the reply.
-    fn is_impostor(&self, round: &Round) -> bool {
+    fn is_impostor(&self, capture: &ProbeCapture) -> bool {
         let Some(site) = &self.destination.site else { return false };
-        let has_replied = round.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing);
-        round.states.contains_key(site) && !has_replied
+        let has_replied = capture.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing);
+        capture.states.contains_key(site) && !has_replied
     }
 
     /// Describes how the destination accepted the request.
-    fn delivery(&self, case: &Case<'_>, round: &Round, request: &[Hop<'_>]) -> Vec<Step> {
+    fn delivery(&self, cx: &RequestContext<'_>, capture: &ProbeCapture, request: &[Hop<'_>]) -> Vec<Step> {
         let arrival = request.last().filter(|hop| !hop.seen.outgoing);
-        let place = arrival.map(|hop| case.place(hop.at.site)).unwrap_or_default();
+        let place = arrival.map(|hop| cx.place(hop.at.site)).unwrap_or_default();
         let asked = arrival.map_or(self.to, |hop| hop.seen.destination);
-        let port = case.inventory.socket_behind(&self.destination, round.flow.protocol, asked).port();
-        let name = arrival.map_or_else(|| self.destination.name.clone(), |hop| case.name(hop.at.site));
+        let port = cx.inventory.socket_behind(&self.destination, capture.flow.protocol, asked).port();
+        let name = arrival.map_or_else(|| self.destination.name.clone(), |hop| cx.name(hop.at.site));
 
         let before = match arrival {
             Some(_) => Step::ok(StepKind::Firewall, place.clone(), "No rule on the way stops the request"),
             None => Step::ok(StepKind::Switch, Place::default(), format!("Crosses the network to {name}")),
         };
-        let summary = match round.flow.protocol {
+        let summary = match capture.flow.protocol {
             Protocol::Icmp => format!("{name} answers the echo request"),
             Protocol::Tcp => format!("{name} completes the TCP handshake on port {port}"),
             Protocol::Udp => format!("{name} answers on UDP port {port}"),
@@ -155,14 +155,14 @@ impl<'a> Path<'a> {
 
     /// Appends the steps of the reply. Returns whether the probe completed.
     fn follow_reply(&self, request: &Leg<'_>, outcome: &Outcome, steps: &mut Vec<Step>) -> bool {
-        let case = request.case;
-        let round = request.round;
+        let cx = request.cx;
+        let capture = request.capture;
         let origin = request.trail.last().filter(|hop| !hop.seen.outgoing).map(|hop| hop.at.site);
-        let trail = trail::of_class(round, origin, Class::Reply);
+        let trail = trail::of_class(capture, origin, Class::Reply);
 
-        let is_sent =
-            self.source.site.is_none() && trail.last().is_some_and(|hop| hop.seen.outgoing && round.is_uplink(hop.at));
-        let flow = trail.first().map_or(round.flow, |hop| trail::flow_of(round, hop.seen, hop.seen));
+        let is_sent = self.source.site.is_none()
+            && trail.last().is_some_and(|hop| hop.seen.outgoing && capture.is_uplink(hop.at));
+        let flow = trail.first().map_or(capture.flow, |hop| trail::flow_of(capture, hop.seen, hop.seen));
         let from = &self.destination;
         let to = &self.source;
         let reply = Leg { direction: Direction::Reply, from, to, origin, flow, trail: &trail, ..*request };
@@ -173,7 +173,7 @@ impl<'a> Path<'a> {
             // A detour can pass the handshake and still break the connection, for example through NAT.
             match diagnose::host_access::return_path_bypassed(request) {
                 Some(step) => vec![step],
-                None => asymmetry::warning(&reply).into_iter().chain(narrate::narrate(case, round, &trail)).collect(),
+                None => asymmetry::warning(&reply).into_iter().chain(narrate::narrate(cx, capture, &trail)).collect(),
             }
         } else {
             lost(&reply)
@@ -185,7 +185,7 @@ impl<'a> Path<'a> {
             let step = Step::failed(StepKind::Firewall, Cause::PacketLost, Place::default(), summary);
             let fix =
                 "Look for a stateful firewall that sees only one direction, or a service that accepts no connections";
-            steps.push(firewall_block(case, round).unwrap_or(step.with_fix(fix)).with_direction(Direction::Reply));
+            steps.push(firewall_block(cx, capture).unwrap_or(step.with_fix(fix)).with_direction(Direction::Reply));
         }
         if self.source.site.is_none()
             && let Some(step) = diagnose::beyond_simulation(&self.leaving(&reply))
@@ -222,9 +222,9 @@ impl<'a> Path<'a> {
             (sample, None)
         };
 
-        if let Some((round, outcome)) = failure {
-            let request = trail::of_class(&round, leg.origin, Class::Request);
-            *steps = self.describe(&self.leg(leg.case, &round, &request), &outcome).steps;
+        if let Some((capture, outcome)) = failure {
+            let request = trail::of_class(&capture, leg.origin, Class::Request);
+            *steps = self.describe(&self.leg(leg.cx, &capture, &request), &outcome).steps;
         }
         sample.report(steps);
         sample.failed == 0
@@ -232,20 +232,20 @@ impl<'a> Path<'a> {
 
     /// Looks for the faults that let a small probe through.
     fn check_working(&self, leg: &Leg<'_>, tested: &mut Tested) {
-        let case = leg.case;
-        let round = leg.round;
-        let handoff = Handoff::observed(case, round, leg.trail, 0);
+        let cx = leg.cx;
+        let capture = leg.capture;
+        let handoff = Handoff::observed(cx, capture, leg.trail, 0);
         let is_unwatched = leg.trail.last().is_some_and(|hop| hop.seen.outgoing);
 
-        let mut found = address::duplicate(case, round, &self.destination)
-            .or_else(|| address::duplicate(case, round, &self.source));
+        let mut found = address::duplicate(cx, capture, &self.destination)
+            .or_else(|| address::duplicate(cx, capture, &self.source));
         if found.is_none()
             && is_unwatched
             && let Some(handoff) = handoff
             && handoff.gateway.is_none()
             && !handoff.at.link.no_arp
         {
-            found = address::contested(case, &handoff);
+            found = address::contested(cx, &handoff);
         }
 
         if found.is_none() {
@@ -266,26 +266,26 @@ impl<'a> Path<'a> {
 
     /// Tests the second connection of docker-proxy, which accepts connections even if the container does not.
     fn check_proxy(&self, leg: &Leg<'_>, tested: &mut Tested) {
-        let case = leg.case;
+        let cx = leg.cx;
         let Some(arrival) = leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.at.site.space == Space::Host)
         else {
             return;
         };
         let proxied = arrival.at.state.proxies.iter().find(|(port, _)| *port == arrival.seen.destination.port());
         let Some(&(_, to)) = proxied else { return };
-        if case.route_to(arrival.at.site, to.ip()) == Some(Route::Local) {
+        if cx.route_to(arrival.at.site, to.ip()) == Some(Route::Local) {
             return;
         }
 
         let summary = format!("docker-proxy opens a second connection to {to}");
-        tested.steps.push(Step::ok(StepKind::Nat, case.place(arrival.at.site), summary));
+        tested.steps.push(Step::ok(StepKind::Nat, cx.place(arrival.at.site), summary));
 
-        let source = case.inventory.host(&arrival.at.site.host);
+        let source = cx.inventory.host(&arrival.at.site.host);
         // A network policy can drop the request before its trail shows where it leads.
-        let owner = containers::locate(case, &arrival.at.site.host, to.ip());
-        let destination = owner.unwrap_or_else(|| Side::outside(to.ip()));
+        let owner = containers::locate(cx, &arrival.at.site.host, to.ip());
+        let destination = owner.unwrap_or_else(|| PathEnd::outside(to.ip()));
 
-        let onward = Path { source, destination, protocol: self.protocol, from: None, to, entry: None }.test(case);
+        let onward = Path { source, destination, protocol: self.protocol, from: None, to, entry: None }.test(cx);
         tested.steps.extend(onward.steps);
         tested.verified = onward.verified;
     }
@@ -301,15 +301,15 @@ fn may_vary(step: &Step) -> bool {
 fn lost(leg: &Leg<'_>) -> Vec<Step> {
     let (mut steps, step) = match leg.diagnose() {
         Loss::AtOrigin(step) => (Vec::new(), step),
-        Loss::AfterTrail(step) => (narrate::narrate(leg.case, leg.round, leg.trail), step),
+        Loss::AfterTrail(step) => (narrate::narrate(leg.cx, leg.capture, leg.trail), step),
     };
 
     if steps.is_empty()
         && step.kind != StepKind::Route
         && let Some(site) = leg.origin
-        && let Some(handoff) = Handoff::predict(leg.case, leg.round, site, leg.flow, None)
+        && let Some(handoff) = Handoff::predict(leg.cx, leg.capture, site, leg.flow, None)
     {
-        steps.push(narrate::route(leg.case, &handoff));
+        steps.push(narrate::route(leg.cx, &handoff));
     }
     if step.cause == Some(Cause::WrongNeighbor) {
         steps.retain(|earlier| earlier.kind != StepKind::Neighbor || earlier.place != step.place);
@@ -320,38 +320,38 @@ fn lost(leg: &Leg<'_>) -> Vec<Step> {
 }
 
 /// Returns a step if the request's trail ends on a host that must have forwarded it, because it passes a reply back.
-fn rewritten(case: &Case<'_>, round: &Round, request: &[Hop<'_>]) -> Option<Step> {
+fn rewritten(cx: &RequestContext<'_>, capture: &ProbeCapture, request: &[Hop<'_>]) -> Option<Step> {
     let last = request.last().filter(|hop| !hop.seen.outgoing && hop.at.link.kind == "bridge")?;
     let site = last.at.site;
-    let replies = round.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing);
+    let replies = capture.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing);
     if site.space != Space::Host || !replies {
         return None;
     }
-    let route = case.route_to(site, last.seen.destination.ip())?;
+    let route = cx.route_to(site, last.seen.destination.ip())?;
     if route == Route::Local {
         return None;
     }
 
     let summary = "A NAT rule redirects the request or changes its source port, so it is not known what answered";
-    Some(Step::ok(StepKind::Nat, case.place(site), summary).with_status(Status::Unknown))
+    Some(Step::ok(StepKind::Nat, cx.place(site), summary).with_status(Status::Unknown))
 }
 
-fn no_free_port(case: &Case<'_>, round: &Round, source: &Side<'_>) -> Option<Step> {
+fn no_free_port(cx: &RequestContext<'_>, capture: &ProbeCapture, source: &PathEnd<'_>) -> Option<Step> {
     let site = source.site.as_ref()?;
-    let state = round.states.get(site)?;
+    let state = capture.states.get(site)?;
     let summary = format!("{} has no free ephemeral port for a new connection", source.name);
-    let inspect = case.run_in(site, &state.path, "ss -tuanp");
+    let inspect = cx.run_in(site, &state.path, "ss -tuanp");
     Some(
-        Step::failed(StepKind::Socket, Cause::SourcePortsExhausted, case.place(site), summary)
+        Step::failed(StepKind::Socket, Cause::SourcePortsExhausted, cx.place(site), summary)
             .note("All ports in net.ipv4.ip_local_port_range are in use or reserved")
             .with_fix(format!("Widen that range, or find the process that holds the ports. {inspect}")),
     )
 }
 
-fn lossy(case: &Case<'_>, round: &Round) -> Step {
+fn lossy(cx: &RequestContext<'_>, capture: &ProbeCapture) -> Step {
     let summary = "The first probe got no reply, but a later one did";
     let step = Step::failed(StepKind::Switch, Cause::PacketLost, Place::default(), summary);
     let step =
-        firewall_block(case, round).unwrap_or(step.with_fix("If this happens again, look for packet loss or overload"));
+        firewall_block(cx, capture).unwrap_or(step.with_fix("If this happens again, look for packet loss or overload"));
     step.with_status(Status::Warning).with_direction(Direction::Reply)
 }

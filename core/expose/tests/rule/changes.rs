@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{Attachment, Endpoint, PortProtocol, Runtime};
-use trunkline_expose::{Change, Lan, Listener, Situation, Target, changes, plan};
+use trunkline_expose::{Change, HostSnapshot, Lan, Listener, Target, changes, plan};
 
 use super::{Server, container};
 
@@ -36,7 +36,7 @@ impl Exposed {
 
     /// Creates the missing endpoints.
     fn attach(&mut self) {
-        for change in changes(&self.situation(0)).into_values() {
+        for change in changes(&self.snapshot(0)).into_values() {
             if let Change::Attach(target) = change {
                 self.endpoints.push(endpoint(self.endpoints.len(), target));
             }
@@ -44,9 +44,9 @@ impl Exposed {
         self.server.choices.remember_containers(&self.endpoints);
     }
 
-    fn situation(&self, idle_seconds: u64) -> Situation {
+    fn snapshot(&self, idle_seconds: u64) -> HostSnapshot {
         let lan = Lan { listeners: self.listeners.clone(), ..Server::lan() };
-        let mut situation = Situation {
+        let mut snapshot = HostSnapshot {
             services: plan(&self.server.containers, &self.server.choices, &lan),
             choices: self.server.choices.clone(),
             endpoints: self.endpoints.clone(),
@@ -55,16 +55,16 @@ impl Exposed {
             idle: [].into(),
             lan,
         };
-        let idle = self.endpoints.iter().filter(|endpoint| situation.is_idle(endpoint));
-        situation.idle = idle.map(|endpoint| (endpoint.id.clone(), Duration::from_secs(idle_seconds))).collect();
-        situation
+        let idle = self.endpoints.iter().filter(|endpoint| snapshot.is_idle(endpoint));
+        snapshot.idle = idle.map(|endpoint| (endpoint.id.clone(), Duration::from_secs(idle_seconds))).collect();
+        snapshot
     }
 
     /// Describes the changes once the containers have been those in `lines` for `seconds`.
     fn after(&mut self, seconds: u64, lines: &[&str]) -> String {
         self.server.containers = lines.iter().map(|line| container(line)).collect();
         let mut described = Vec::new();
-        for (key, change) in changes(&self.situation(seconds)) {
+        for (key, change) in changes(&self.snapshot(seconds)) {
             described.push(match change {
                 Change::Attach(_) => format!("attach {key}"),
                 Change::Update(_, target) => {

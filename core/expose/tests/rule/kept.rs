@@ -99,22 +99,22 @@ fn namesake_in_another_runtime_inherits_nothing() {
 }
 
 #[test]
-fn newcomer_behind_a_vpn_takes_no_port() {
+fn container_added_behind_a_vpn_takes_no_port() {
     let vpn = "vpn 1:8080 2:8090";
-    let newcomer = "a behind=vpn declares=8080";
+    let added = "a behind=vpn declares=8080";
     for first in ["z behind=vpn declares=8080", "z behind=vpn"] {
         let mut server = Server::after(&[vpn, first], &["--all"]);
-        assert_eq!(server.edit(&[vpn, first, newcomer])[1..], ["http://z.local 8080", ""]);
-        assert!(!server.edit(&[vpn, newcomer])[1].ends_with("8080"));
-        assert_eq!(server.edit(&[vpn, first, newcomer])[1], "http://z.local 8080");
+        assert_eq!(server.edit(&[vpn, first, added])[1..], ["http://z.local 8080", ""]);
+        assert!(!server.edit(&[vpn, added])[1].ends_with("8080"));
+        assert_eq!(server.edit(&[vpn, first, added])[1], "http://z.local 8080");
     }
 
-    let mut server = Server::after(&["vpn 2:8090", newcomer], &["--all"]);
-    let urls = server.edit(&[vpn, newcomer, "z behind=vpn declares=8080"]);
+    let mut server = Server::after(&["vpn 2:8090", added], &["--all"]);
+    let urls = server.edit(&[vpn, added, "z behind=vpn declares=8080"]);
     assert_eq!(urls, ["", "http://a.local 8090", "http://z.local 8080"]);
 
     let mut server = Server::after(&["vpn 1:8080 declares=8080"], &["--all"]);
-    assert_eq!(server.edit(&["vpn 1:8080 declares=8080", newcomer]), ["http://vpn.local 8080", ""]);
+    assert_eq!(server.edit(&["vpn 1:8080 declares=8080", added]), ["http://vpn.local 8080", ""]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The test suite that every [`Store`] implementation must pass.
 //!
-//! Call [`run`] with a function that creates an empty store. A case panics if the store violates the trait's contract.
-//! Cases have no timeouts, so a missing event makes them hang.
+//! Call [`run`] with a function that creates an empty store. A test panics if the store violates the trait's contract.
+//! Tests have no timeouts, so a missing event makes them hang.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a suite of tests")]
 
 mod leases;
@@ -14,15 +14,15 @@ use std::time::Duration;
 
 use crate::{Batch, Entry, Event, EventKind, Store, Watch};
 
-/// The timeout for a remote store under test. With the default one, the load cases would measure the machine's speed.
+/// The timeout for a remote store under test. With the default one, the load tests would measure the machine's speed.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The name and function of a test case.
-type Case = (&'static str, fn(&dyn Store));
+/// The name and function of a test.
+type NamedTest = (&'static str, fn(&dyn Store));
 
-/// Runs every case, each against a new empty store from `new_store`.
+/// Runs every test, each against a new empty store from `new_store`.
 pub fn run(new_store: impl Fn() -> Arc<dyn Store>) {
-    let cases: &[Case] = &[
+    let tests: &[NamedTest] = &[
         ("get and put", txns::get_and_put),
         ("conditions", txns::conditions),
         ("the first failed condition is named", txns::first_failure),
@@ -50,10 +50,10 @@ pub fn run(new_store: impl Fn() -> Arc<dyn Store>) {
         ("a watch under load", load::watch_under_load),
     ];
 
-    for (name, case) in cases {
+    for (name, test) in tests {
         // Captured by the test harness; the last one printed is the one that failed.
         println!("conformance: {name}");
-        case(&*new_store());
+        test(&*new_store());
     }
 }
 

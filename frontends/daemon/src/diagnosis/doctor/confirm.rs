@@ -51,30 +51,30 @@ pub(super) struct Failure<'a> {
 impl Container<'_> {
     /// Returns the outcome of a test whose probe has failed once.
     pub(super) fn confirm(&self, failure: &Failure<'_>) -> Outcome {
-        let diagnosis = self.round.diagnosis();
+        let diagnosis = self.cx.diagnosis();
         let symptom = self.fault(failure, None);
         if diagnosis.is_known(self.test, &symptom.finding) {
             return Outcome::NotApplicable;
         }
 
         // A diagnosis traces firewalls and queries other hosts, so it runs only on request.
-        if self.round.is_background() {
+        if self.cx.is_background() {
             return match diagnosis.faults_of(self.test, self.endpoint.id.as_str()).pop() {
                 Some(diagnosed) => Outcome::Confirmed(diagnosed),
                 None if failure.probe == Probe::Arp => Outcome::Failed(symptom),
                 None => Outcome::NotApplicable,
             };
         }
-        self.round.in_turn(self.test, || self.diagnose(failure)).unwrap_or_else(|| self.inconclusive(&failure.message))
+        self.cx.in_turn(self.test, || self.diagnose(failure)).unwrap_or_else(|| self.inconclusive(&failure.message))
     }
 
     fn diagnose(&self, failure: &Failure<'_>) -> Outcome {
         // The cause may have been found since the probe was sent.
-        let diagnosis = self.round.diagnosis();
+        let diagnosis = self.cx.diagnosis();
         if diagnosis.explains(self.test, self.code, Subject::Endpoint, &self.endpoint.name) {
             return Outcome::NotApplicable;
         }
-        if self.round.has_concluded(self.test, &self.network.name) {
+        if self.cx.has_concluded(self.test, &self.network.name) {
             let earlier = diagnosis.faults_of(self.test, self.endpoint.id.as_str()).pop();
             return earlier.map_or(Outcome::NotApplicable, Outcome::Confirmed);
         }
@@ -117,13 +117,13 @@ impl Container<'_> {
 
         let is_related =
             |step: &Step| step.cause != Some(Cause::DnsNameNotFound) && (may_be_intended || !is_intended(step));
-        self.round.conclude(self.test, &self.network.name);
+        self.cx.conclude(self.test, &self.network.name);
         Outcome::Confirmed(self.fault(failure, step.filter(is_related).as_ref()))
     }
 
     /// Returns the diagnosis of the path, and whether another probe got a reply. The two overlap, to meet the deadline.
     fn explain_and_retry(&self, failure: &Failure<'_>) -> (Option<Report>, bool) {
-        let app = self.round.app;
+        let app = self.cx.app;
         let request = &failure.request;
         thread::scope(|scope| {
             let (sender, results) = mpsc::channel();
@@ -149,9 +149,9 @@ impl Container<'_> {
         Outcome::Warning(Finding::new(code, Subject::Endpoint, &self.endpoint.name, message).into())
     }
 
-    /// Returns whether this container or the one at `target` has left the network since the round began.
+    /// Returns whether this container or the one at `target` has left the network since the run began.
     fn has_lost_end(&self, target: IpAddr) -> bool {
-        let Ok(now) = self.round.app.engine.network(self.network.id.as_str()) else { return true };
+        let Ok(now) = self.cx.app.engine.network(self.network.id.as_str()) else { return true };
         let peers = self.network.endpoints.iter().filter(|peer| peer.ips().any(|address| address == target));
         peers.chain([self.endpoint]).any(|end| !now.endpoints.iter().any(|endpoint| endpoint.id == end.id))
     }

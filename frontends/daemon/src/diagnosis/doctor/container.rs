@@ -13,7 +13,7 @@ use model::{FindingCode, Subject};
 use policy::Direction;
 
 use crate::diagnosis::doctor::confirm::{Failure, Probe};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::Sender;
 
 /// The most gateways and DNS servers that are remembered. Containers choose their own servers.
@@ -24,7 +24,7 @@ pub(super) const OTHER_INTERFACE: &str = "the container routes it through anothe
 
 /// An endpoint under test.
 pub(super) struct Container<'a> {
-    pub(super) round: &'a Round<'a>,
+    pub(super) cx: &'a RunContext<'a>,
     /// The name of the test.
     pub(super) test: &'static str,
     /// The code that the test reports.
@@ -40,20 +40,20 @@ pub(super) struct Container<'a> {
 impl<'a> Container<'a> {
     /// Prepares to test the endpoint `id`. Returns `None` if it is starting or gone, or if a known fault would already
     /// explain a finding with `code`.
-    pub(super) fn open(round: &'a Round<'a>, test: &'static str, code: FindingCode, id: &str) -> Option<Self> {
-        let (network, endpoint) = round.endpoint(id)?;
-        if round.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
+    pub(super) fn open(cx: &'a RunContext<'a>, test: &'static str, code: FindingCode, id: &str) -> Option<Self> {
+        let (network, endpoint) = cx.endpoint(id)?;
+        if cx.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
             return None;
         }
 
-        if round.has_concluded(test, &network.name) && round.diagnosis().faults_of(test, id).is_empty() {
+        if cx.has_concluded(test, &network.name) && cx.diagnosis().faults_of(test, id).is_empty() {
             return None;
         }
 
         let links = Sender::Container(endpoint).links();
         let address = endpoint.ips().next()?;
         let link = links.iter().find(|link| link.addresses.iter().any(|own| own.addr() == address))?.index;
-        Some(Self { round, test, code, network, endpoint, link, links })
+        Some(Self { cx, test, code, network, endpoint, link, links })
     }
 
     pub(super) fn sender(&self) -> Sender<'a> {
@@ -104,10 +104,10 @@ impl<'a> Container<'a> {
 
     /// Returns whether the container's policies allow pings to or from `address`.
     pub(super) fn allows_ping(&self, direction: Direction, address: IpAddr) -> bool {
-        if self.endpoint.policy.is_none() && self.round.is_background() {
+        if self.endpoint.policy.is_none() && self.cx.is_background() {
             return true;
         }
-        self.round.inventory().is_none_or(|all| explain::allows_ping(all, self.endpoint, direction, address))
+        self.cx.inventory().is_none_or(|all| explain::allows_ping(all, self.endpoint, direction, address))
     }
 
     /// Returns whether the container reaches `to` through this endpoint.
@@ -119,7 +119,7 @@ impl<'a> Container<'a> {
     pub(super) fn resolver(&self) -> ResolverConfig {
         let mut config = self.sender().resolver();
         if let Some(namespace) = self.sender().open() {
-            crate::diagnosis::explain::host::add_own_forwarders(self.round.app, &namespace, &mut config);
+            crate::diagnosis::explain::host::add_own_forwarders(self.cx.app, &namespace, &mut config);
         }
         config
     }
@@ -129,7 +129,7 @@ impl<'a> Container<'a> {
         server == DOCKER_RESOLVER.ip()
             || server == LAN_IPV4
             || server == LAN_IPV6
-            || self.round.networks().iter().any(|network| network.name_servers.contains(&server))
+            || self.cx.networks().iter().any(|network| network.name_servers.contains(&server))
     }
 
     /// Returns the type of the interface through which the container reaches the internet.
@@ -140,11 +140,11 @@ impl<'a> Container<'a> {
 
     /// Returns whether a gateway or a DNS server has responded on this network in an earlier check.
     pub(super) fn has_responded(&self, role: &'static str, address: IpAddr) -> bool {
-        self.round.app.responders.lock().contains(&(self.network.id.clone(), role, address))
+        self.cx.app.responders.lock().contains(&(self.network.id.clone(), role, address))
     }
 
     pub(super) fn remember_response(&self, role: &'static str, address: IpAddr) {
-        let mut responders = self.round.app.responders.lock();
+        let mut responders = self.cx.app.responders.lock();
         if responders.len() >= MAX_RESPONDERS {
             responders.clear();
         }

@@ -1,14 +1,14 @@
 //! Runs the tests whose results are on the engine's board. See `design/diagnosis.md`.
 //!
-//! `suite` has one file per test, and `schedule` decides when each runs. A `round` is what the tests of one run share.
+//! `suite` has one file per test, and `schedule` decides when each runs. `context` has the state that one run shares.
 //! Those that probe from a `container` use a `sender`, and have `confirm` diagnose their failures. Those between hosts
 //! use `peer`.
 
 mod confirm;
 mod container;
+mod context;
 mod coverage;
 pub(crate) mod peer;
-mod round;
 pub(crate) mod schedule;
 mod sender;
 mod suite;
@@ -25,8 +25,8 @@ use model::view::CheckReport;
 use parking_lot::Mutex;
 
 use crate::app::App;
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::diagnosis::doctor::coverage::Coverage;
-use crate::diagnosis::doctor::round::{Round, Scope};
 use crate::http::response::{ApiError, ApiResult};
 
 /// The number of endpoints above which a recent audit is reused. It takes up to a millisecond per endpoint.
@@ -61,16 +61,16 @@ fn report(app: &App, scope: Scope) -> Result<CheckReport, ApiError> {
     let own_app = app.clone();
     let own_coverage = Arc::clone(&coverage);
     let run = move || {
-        let mut round = Round::new(&own_app, scope);
-        round.coverage = own_coverage;
-        schedule::run_now(&round);
+        let mut cx = RunContext::new(&own_app, scope);
+        cx.coverage = own_coverage;
+        schedule::run_now(&cx);
         drop(running);
     };
     thread::Builder::new()
         .name("check".into())
         .spawn(run)
         .map_err(|_| ApiError::internal("failed to start a thread"))?;
-    // The coverage shows whether the round has ended.
+    // The coverage shows whether the run has ended.
     let _ = ended.recv_timeout(scope.time_limit());
 
     // The lock comes first, so that a test that counts as finished has its findings in the report.
@@ -80,12 +80,12 @@ fn report(app: &App, scope: Scope) -> Result<CheckReport, ApiError> {
 
 /// Audits this host and the store, without probing from any container.
 pub(crate) fn audit(app: &App) {
-    schedule::run_now(&Round::new(app, Scope::Store));
+    schedule::run_now(&RunContext::new(app, Scope::Store));
 }
 
 /// Audits only this host, which reads nothing from the shared store.
 pub(crate) fn audit_host(app: &App) {
-    schedule::run_now(&Round::new(app, Scope::Host));
+    schedule::run_now(&RunContext::new(app, Scope::Host));
 }
 
 /// Works like [`audit_host`], unless the host is crowded and has a recent audit.

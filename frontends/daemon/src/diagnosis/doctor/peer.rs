@@ -12,7 +12,7 @@ use probe::underlay::{Request, Responder, TestEnd, Tunnel};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 use crate::app::{App, remote};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::http::response::ApiError;
 
 /// The time that another host gets for a response. It includes connecting, and creating a tunnel.
@@ -51,13 +51,13 @@ pub(super) fn open_tunnel(engine: &Engine, end: &TestEnd) -> Result<Tunnel, Stri
 }
 
 /// Sends a request to the responder on `host`.
-pub(super) fn query(round: &Round<'_>, host: &HostView, request: Request) -> Result<Vec<u16>, String> {
-    if round.diagnosis().is_stopping() {
+pub(super) fn query(cx: &RunContext<'_>, host: &HostView, request: Request) -> Result<Vec<u16>, String> {
+    if cx.diagnosis().is_stopping() {
         return Err("the daemon is stopping".into());
     }
 
-    let timeout = if round.is_background() { BACKGROUND_TIMEOUT } else { TIMEOUT };
-    let (_, result) = remote::call_each(round.app, vec![host.clone()], &request, timeout).pop().ok_or("no response")?;
+    let timeout = if cx.is_background() { BACKGROUND_TIMEOUT } else { TIMEOUT };
+    let (_, result) = remote::call_each(cx.app, vec![host.clone()], &request, timeout).pop().ok_or("no response")?;
     result.map_err(|error| model::split_hint(&error.message).0.to_owned())
 }
 

@@ -14,7 +14,7 @@ use model::{FindingCode, Subject};
 use parking_lot::Mutex;
 
 use crate::app::App;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::diagnosis::doctor::suite;
 use crate::diagnosis::doctor::suite::Test;
 
@@ -31,23 +31,23 @@ const MAX_THREADS: usize = 32;
 /// The age at which the audit of a host with a failing test is repeated.
 const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
 
-/// Runs the tests of the round's scope. The stages start in order, and the tests of a stage at once.
-pub(super) fn run_now(round: &Round<'_>) {
-    let had_outage = has_outage(round);
+/// Runs the tests of the run's scope. The stages start in order, and the tests of a stage at once.
+pub(super) fn run_now(cx: &RunContext<'_>) {
+    let had_outage = has_outage(cx);
     thread::scope(|scope| {
         let (finished, results) = mpsc::channel();
         let mut running = 0;
         for stage in &suite::STAGES {
             // In an outage, the timeouts of all stages would otherwise add up.
-            let latest = if round.scope == Scope::Check { stage.latest_start } else { round.scope.time_limit() };
-            while running > 0 && results.recv_timeout(latest.saturating_sub(round.started.elapsed())).is_ok() {
+            let latest = if cx.scope == Scope::Check { stage.latest_start } else { cx.scope.time_limit() };
+            while running > 0 && results.recv_timeout(latest.saturating_sub(cx.started.elapsed())).is_ok() {
                 running -= 1;
             }
 
-            for &test in stage.tests.iter().filter(|test| test.scope <= round.scope) {
+            for &test in stage.tests.iter().filter(|test| test.scope <= cx.scope) {
                 let finished = finished.clone();
                 let job = move || {
-                    run_all(round, test);
+                    run_all(cx, test);
                     // Nothing waits for the last stage here.
                     let _ = finished.send(());
                 };
@@ -60,23 +60,23 @@ pub(super) fn run_now(round: &Round<'_>) {
     });
 
     // The host's audit reports an outage, but may have ended before a read revealed it.
-    if round.scope == Scope::Check && !had_outage && has_outage(round) {
-        super::audit_host(round.app);
+    if cx.scope == Scope::Check && !had_outage && has_outage(cx) {
+        super::audit_host(cx.app);
     }
 }
 
-fn has_outage(round: &Round<'_>) -> bool {
-    matches!(round.app.engine.store_state(), StoreState::Unreachable { .. })
+fn has_outage(cx: &RunContext<'_>) -> bool {
+    matches!(cx.app.engine.store_state(), StoreState::Unreachable { .. })
 }
 
-/// Runs `test` for all of its subjects, until the round's deadline.
-fn run_all(round: &Round<'_>, test: &Test) {
-    let subjects = requested_subjects(round, test);
+/// Runs `test` for all of its subjects, until the run's deadline.
+fn run_all(cx: &RunContext<'_>, test: &Test) {
+    let subjects = requested_subjects(cx, test);
     let next = AtomicUsize::new(0);
     let work = || {
-        while !round.time_left().is_zero() && !round.diagnosis().is_stopping() {
+        while !cx.time_left().is_zero() && !cx.diagnosis().is_stopping() {
             let Some(subject) = subjects.get(next.fetch_add(1, Ordering::Relaxed)) else { return };
-            run(round, test, subject);
+            run(cx, test, subject);
         }
     };
     thread::scope(|scope| {
@@ -88,34 +88,34 @@ fn run_all(round: &Round<'_>, test: &Test) {
     });
 
     if next.into_inner() >= subjects.len() {
-        round.finish(test.name);
+        cx.finish(test.name);
     }
 }
 
 /// Returns the subjects with a finding, so that none outlives its problem, and then those that `test` chooses.
-fn requested_subjects(round: &Round<'_>, test: &Test) -> Vec<String> {
-    let diagnosis = round.diagnosis();
+fn requested_subjects(cx: &RunContext<'_>, test: &Test) -> Vec<String> {
+    let diagnosis = cx.diagnosis();
     let mut reported = diagnosis.suspects(test.name);
     reported.retain(|subject| !diagnosis.faults_of(test.name, subject).is_empty());
 
-    let mut chosen = (test.subjects)(round);
+    let mut chosen = (test.subjects)(cx);
     chosen.retain(|subject| !reported.contains(subject));
     [reported, chosen].concat()
 }
 
 /// Tests one subject, and records the outcome. Returns whether the test applied to it.
-fn run(round: &Round<'_>, test: &Test, subject: &str) -> bool {
+fn run(cx: &RunContext<'_>, test: &Test, subject: &str) -> bool {
     let started = Instant::now();
-    let outcome = catch_unwind(AssertUnwindSafe(|| (test.run)(round, subject))).unwrap_or_else(|_| {
+    let outcome = catch_unwind(AssertUnwindSafe(|| (test.run)(cx, subject))).unwrap_or_else(|_| {
         let message = "internal error; hint: check the daemon log";
         Outcome::Audited(vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, test.name, message)])
     });
 
     let is_applicable = outcome != Outcome::NotApplicable;
-    round.note(test, subject, &outcome);
+    cx.note(test, subject, &outcome);
     // Shutdown cuts exchanges short, which looks like a failure.
-    if !round.diagnosis().is_stopping() {
-        round.diagnosis().record(test.name, subject, started, outcome);
+    if !cx.diagnosis().is_stopping() {
+        cx.diagnosis().record(test.name, subject, started, outcome);
     }
     is_applicable
 }
@@ -174,15 +174,15 @@ impl Work {
 
         let mut rotation = BTreeSet::new();
         if test.interval.is_some_and(|interval| tick.is_multiple_of(interval.as_secs() / TICK.as_secs())) {
-            rotation.extend((test.subjects)(&Round::new(app, Scope::Background)));
+            rotation.extend((test.subjects)(&RunContext::new(app, Scope::Background)));
             rotation.retain(|subject| !suspects.contains(subject));
         }
         (!repeated.is_empty() || !rotation.is_empty()).then_some(Self { repeated, rotation })
     }
 
     fn run(self, app: &App, test: &Test, cursor: &mut String) {
-        let round = Round::new(app, Scope::Background);
-        let diagnosis = round.diagnosis();
+        let cx = RunContext::new(app, Scope::Background);
+        let diagnosis = cx.diagnosis();
         for subject in &self.repeated {
             if diagnosis.is_stopping() {
                 return;
@@ -195,9 +195,9 @@ impl Work {
             if is_old && (has_failed || has_causes) {
                 super::audit_host_if_due(app);
             }
-            run(&round, test, subject);
+            run(&cx, test, subject);
         }
-        rotate(&self.rotation, cursor, |subject| diagnosis.is_stopping() || run(&round, test, subject));
+        rotate(&self.rotation, cursor, |subject| diagnosis.is_stopping() || run(&cx, test, subject));
     }
 }
 

@@ -59,9 +59,9 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
 
 /// Marks the exposed addresses whose containers are not running. A cluster has no list of services to show that.
 pub(super) fn mark_stopped(app: &App, inventory: &mut Inventory) {
-    let Some(situation) = app.exposer.as_ref().and_then(|exposer| exposer.known_situation()) else { return };
+    let Some(snapshot) = app.exposer.as_ref().and_then(|exposer| exposer.known_snapshot()) else { return };
     for endpoint in &mut inventory.endpoints {
-        endpoint.stopped = situation.idle.contains_key(&endpoint.id);
+        endpoint.stopped = snapshot.idle.contains_key(&endpoint.id);
     }
 }
 

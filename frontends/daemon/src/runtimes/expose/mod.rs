@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use engine::Engine;
 use explain::runtime::Silence;
 use expose::view::ExposeReport;
-use expose::{Choices, Container, Situation};
+use expose::{Choices, Container, HostSnapshot};
 use model::{Endpoint, EndpointId, Runtime};
 use parking_lot::Mutex;
 
@@ -148,24 +148,24 @@ impl Exposer {
         };
         let followed = self.progress.lock().listing.clone();
         let listing = followed.filter(is_complete).unwrap_or_else(|| self.read_runtimes(timeout));
-        let situation = self.situation(self.engine.exposed().choices()?, &listing);
-        Ok(self.report(&situation, &listing, |_| true))
+        let snapshot = self.snapshot(self.engine.exposed().choices()?, &listing);
+        Ok(self.report(&snapshot, &listing, |_| true))
     }
 
     /// Describes all containers if the background thread follows them.
     pub(crate) fn followed(&self) -> Option<ExposeReport> {
         let listing = self.progress.lock().listing.clone()?;
-        Some(self.report(&self.situation(self.engine.exposed().choices().ok()?, &listing), &listing, |_| true))
+        Some(self.report(&self.snapshot(self.engine.exposed().choices().ok()?, &listing), &listing, |_| true))
     }
 
     /// Returns the situation as the background thread knows it, without contacting the runtimes.
-    pub(crate) fn known_situation(&self) -> Option<Situation> {
+    pub(crate) fn known_snapshot(&self) -> Option<HostSnapshot> {
         let listing = self.progress.lock().listing.clone()?;
-        Some(self.situation(self.engine.exposed().choices().ok()?, &listing))
+        Some(self.snapshot(self.engine.exposed().choices().ok()?, &listing))
     }
 
     /// Plans the services of `listing` under `choices`.
-    fn situation(&self, mut choices: Choices, listing: &Listing) -> Situation {
+    fn snapshot(&self, mut choices: Choices, listing: &Listing) -> HostSnapshot {
         choices.follow_moves(&listing.containers);
 
         let exposed = self.engine.exposed();
@@ -174,7 +174,7 @@ impl Exposer {
         let mut lan = exposed.lan(&choices.network);
         lan.listeners = self.listeners.lock().current(&listing.containers, &lan, !idle.is_empty());
 
-        Situation {
+        HostSnapshot {
             services: expose::plan(&listing.containers, &choices, &lan),
             endpoints: exposed.endpoints(),
             known: listing.known.clone(),

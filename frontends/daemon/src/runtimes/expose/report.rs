@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use explain::runtime::Silence;
 use expose::view::{ExposeReport, ExposeState, ExposedService};
-use expose::{Decision, NamedPort, Service, Situation, Skip, Target};
+use expose::{Decision, HostSnapshot, NamedPort, Service, Skip, Target};
 use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding};
 use model::{Endpoint, FindingCode, Subject};
@@ -23,29 +23,29 @@ impl Exposer {
     /// Describes the services whose keys pass `filter`.
     pub(super) fn report(
         &self,
-        situation: &Situation,
+        snapshot: &HostSnapshot,
         listing: &Listing,
         filter: impl Fn(&str) -> bool,
     ) -> ExposeReport {
-        let choices = &situation.choices;
-        let changes = expose::changes(situation);
+        let choices = &snapshot.choices;
+        let changes = expose::changes(snapshot);
         let mut services = Vec::new();
-        for (key, planned) in planned_rows(situation).into_iter().filter(|(key, _)| filter(key)) {
-            let leader = situation.representative(&key).map(|service| &service.container);
+        for (key, planned) in planned_rows(snapshot).into_iter().filter(|(key, _)| filter(key)) {
+            let leader = snapshot.representative(&key).map(|service| &service.container);
             services.push(
                 match leader.filter(|it| it.name != planned.container || Some(it.runtime) != planned.runtime) {
                     Some(leader) => as_replica(planned, &leader.name),
-                    None => self.describe(situation, &key, planned, changes.contains_key(&key)),
+                    None => self.describe(snapshot, &key, planned, changes.contains_key(&key)),
                 },
             );
         }
         services.sort_by(|a, b| (label(a), &a.container).cmp(&(label(b), &b.container)));
 
-        let mut lost = expose::lost_urls(&situation.services, choices, &situation.lan);
+        let mut lost = expose::lost_urls(&snapshot.services, choices, &snapshot.lan);
         lost.retain(|url| services.iter().any(|service| service.container == url.container));
 
         let mut absent = Vec::new();
-        for key in choices.chosen.keys().filter(|key| situation.endpoint(key).is_none()) {
+        for key in choices.chosen.keys().filter(|key| snapshot.endpoint(key).is_none()) {
             if !listing.containers.iter().any(|it| it.key() == *key || it.project_key().as_ref() == Some(key)) {
                 absent.push(key.clone());
             }
@@ -56,26 +56,32 @@ impl Exposer {
             network: choices.network.clone(),
             all: choices.all,
             services,
-            unpublished: situation.services.iter().filter(is_unpublished).count(),
+            unpublished: snapshot.services.iter().filter(is_unpublished).count(),
             undo: Vec::new(),
             absent,
             lost,
-            warnings: if needs_runtime { warnings(listing, &situation.endpoints) } else { Vec::new() },
+            warnings: if needs_runtime { warnings(listing, &snapshot.endpoints) } else { Vec::new() },
         }
     }
 
     /// Adds the state of the endpoint of the service `key` to its `planned` description.
-    fn describe(&self, situation: &Situation, key: &str, planned: ExposedService, is_changing: bool) -> ExposedService {
-        let view = situation.endpoint(key).and_then(|endpoint| self.engine.exposed().view(&endpoint.id));
-        let is_new = view.is_none() && !situation.choices.containers.contains_key(key);
+    fn describe(
+        &self,
+        snapshot: &HostSnapshot,
+        key: &str,
+        planned: ExposedService,
+        is_changing: bool,
+    ) -> ExposedService {
+        let view = snapshot.endpoint(key).and_then(|endpoint| self.engine.exposed().view(&endpoint.id));
+        let is_new = view.is_none() && !snapshot.choices.containers.contains_key(key);
         let address = view.as_ref().and_then(|it| it.ips().next());
-        let taken_name = label(&planned).and_then(|label| taken_name(situation, key, label));
-        let taken_by = taken_name.as_deref().and_then(|name| self.owner_of(situation, key, name));
+        let taken_name = label(&planned).and_then(|label| taken_name(snapshot, key, label));
+        let taken_by = taken_name.as_deref().and_then(|name| self.owner_of(snapshot, key, name));
         let described = ExposedService { taken_name, taken_by, is_new, address, ..planned };
         let is_wanted = described.state == ExposeState::Pending;
 
         let progress = self.progress.lock();
-        if is_wanted && view.is_none() && !situation.choices.may_take_address(key) {
+        if is_wanted && view.is_none() && !snapshot.choices.may_take_address(key) {
             return as_failed(described, POOL_IS_FULL.to_owned());
         }
         if let Some(failure) = progress.failures.get(key) {
@@ -93,9 +99,9 @@ impl Exposer {
     }
 
     /// Describes the machine that had `name` when the service `key` asked for it.
-    fn owner_of(&self, situation: &Situation, key: &str, name: &str) -> Option<String> {
-        let address = situation.choices.history.get(key)?.taken.get(name.strip_suffix(SUFFIX)?)?;
-        Some(self.engine.exposed().describe_neighbor(&situation.lan, *address))
+    fn owner_of(&self, snapshot: &HostSnapshot, key: &str, name: &str) -> Option<String> {
+        let address = snapshot.choices.history.get(key)?.taken.get(name.strip_suffix(SUFFIX)?)?;
+        Some(self.engine.exposed().describe_neighbor(&snapshot.lan, *address))
     }
 
     /// Returns whether the background thread currently follows `runtime`.
@@ -111,7 +117,7 @@ impl Exposer {
 
     /// Returns the IDs of the containers that are exposed whenever they run. Does not contact the runtimes.
     pub(crate) fn chosen_containers(&self) -> BTreeSet<String> {
-        let planned = self.known_situation().map(|situation| situation.services).unwrap_or_default();
+        let planned = self.known_snapshot().map(|snapshot| snapshot.services).unwrap_or_default();
         planned.into_iter().filter(|it| it.decision == Decision::Expose).map(|it| it.container.id).collect()
     }
 
@@ -147,7 +153,7 @@ impl Exposer {
         for problem in &listing.problems {
             found.push(finding(Subject::Network, network, problem.clone()));
         }
-        let mut report = self.report(&self.situation(choices.clone(), &listing), &listing, |_| true);
+        let mut report = self.report(&self.snapshot(choices.clone(), &listing), &listing, |_| true);
         for service in report.services.into_iter().filter(|service| service.state == ExposeState::Failed) {
             // If it had a URL before its ports or labels changed, the way back is known.
             let lost = report.lost.iter().position(|url| url.container == service.container && service.name.is_none());
@@ -175,8 +181,8 @@ pub(super) fn warnings(listing: &Listing, endpoints: &[Endpoint]) -> Vec<String>
 }
 
 /// Describes the containers, the named ports, and the endpoints that have neither, each with the key of its service.
-fn planned_rows(situation: &Situation) -> Vec<(String, ExposedService)> {
-    let Situation { services, choices, lan, endpoints, .. } = situation;
+fn planned_rows(snapshot: &HostSnapshot) -> Vec<(String, ExposedService)> {
+    let HostSnapshot { services, choices, lan, endpoints, .. } = snapshot;
     let mut rows: Vec<_> = services.iter().map(|service| (service.container.key(), as_planned(service))).collect();
 
     for NamedPort { target, refused_by } in expose::named_ports(services, choices, lan) {
@@ -193,12 +199,12 @@ fn planned_rows(situation: &Situation) -> Vec<(String, ExposedService)> {
         let Some(target) = Target::of_endpoint(endpoint) else { continue };
         match rows.iter_mut().find(|(key, _)| *key == target.exposed.service) {
             // A stopped container does not show the ports that its runtime chooses.
-            Some((_, known)) if known.state == ExposeState::Ignored && situation.is_idle(endpoint) => {
+            Some((_, known)) if known.state == ExposeState::Ignored && snapshot.is_idle(endpoint) => {
                 *known = ExposedService { container: known.container.clone(), ..row(&target, ExposeState::Stopped) };
             }
             Some(_) => {}
             None => {
-                let state = if situation.is_idle(endpoint) { ExposeState::Removed } else { ExposeState::Pending };
+                let state = if snapshot.is_idle(endpoint) { ExposeState::Removed } else { ExposeState::Pending };
                 rows.push((target.exposed.service.clone(), row(&target, state)));
             }
         }
@@ -230,9 +236,9 @@ fn label(service: &ExposedService) -> Option<&str> {
 }
 
 /// Returns the name that the service `key` would have in place of `label`, if nothing else had it.
-fn taken_name(situation: &Situation, key: &str, label: &str) -> Option<String> {
-    let Situation { choices, lan, .. } = situation;
-    let chosen = situation.representative(key).and_then(|service| choices.settings_of(&service.container).ok()?.name);
+fn taken_name(snapshot: &HostSnapshot, key: &str, label: &str) -> Option<String> {
+    let HostSnapshot { choices, lan, .. } = snapshot;
+    let chosen = snapshot.representative(key).and_then(|service| choices.settings_of(&service.container).ok()?.name);
     let wanted = chosen.as_deref().or(choices.displaced_name(key, label, lan)).filter(|wanted| *wanted != label)?;
     Some(format!("{wanted}{SUFFIX}"))
 }

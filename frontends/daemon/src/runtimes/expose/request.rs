@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use expose::view::{ExposeReport, ExposeRequest};
-use expose::{Choices, Decision, Situation};
+use expose::{Choices, Decision, HostSnapshot};
 use model::mdns::SUFFIX;
 use model::{ErrorCode, PortProtocol, Runtime};
 
@@ -42,10 +42,10 @@ impl Exposer {
             Err(error) => return Err(error.into()),
         };
 
-        let before = self.situation(Choices { network, ..stored }, &listing);
+        let before = self.snapshot(Choices { network, ..stored }, &listing);
         let (choices, concerned) =
             before.choices.apply(&request, &listing.containers, &before.lan).map_err(|it| rejection(&it, &listing))?;
-        let mut after = self.situation(choices, &listing);
+        let mut after = self.snapshot(choices, &listing);
         if request.undo {
             return self.undo(&before, after, &listing, request.dry_run);
         }
@@ -58,7 +58,7 @@ impl Exposer {
             }
             after.choices.remember_taken(&service, &name, owner);
         }
-        let after = self.situation(after.choices, &listing);
+        let after = self.snapshot(after.choices, &listing);
 
         if !request.dry_run {
             exposed.save(&after.choices)?;
@@ -82,8 +82,8 @@ impl Exposer {
             return Ok(());
         }
 
-        let situation = self.situation(exposed.choices()?, &self.read_runtimes(SHORT_TIMEOUT));
-        if endpoints.iter().all(|endpoint| situation.is_idle(endpoint)) {
+        let snapshot = self.snapshot(exposed.choices()?, &self.read_runtimes(SHORT_TIMEOUT));
+        if endpoints.iter().all(|endpoint| snapshot.is_idle(endpoint)) {
             for endpoint in &endpoints {
                 exposed.detach(&endpoint.id)?;
             }
@@ -94,8 +94,8 @@ impl Exposer {
     /// Removes the addresses that `after` no longer has, and describes what their services had.
     fn undo(
         &self,
-        before: &Situation,
-        mut after: Situation,
+        before: &HostSnapshot,
+        mut after: HostSnapshot,
         listing: &Listing,
         is_dry_run: bool,
     ) -> Result<ExposeReport, ApiError> {
@@ -126,21 +126,21 @@ impl Exposer {
 }
 
 /// Returns whether a program or a container has the host's TCP `port` on the LAN.
-fn is_served(port: u16, Situation { services, lan, .. }: &Situation) -> bool {
+fn is_served(port: u16, HostSnapshot { services, lan, .. }: &HostSnapshot) -> bool {
     let mut published = services.iter().flat_map(|service| &service.published);
     published.any(|ports| ports.protocol == PortProtocol::Tcp && ports.host_ports().contains(&port))
         || Listeners::of_host(lan).iter().any(|it| it.protocol == PortProtocol::Tcp && it.port == port)
 }
 
 /// Returns the services and the ports of the host that are to be exposed.
-fn chosen_keys(Situation { services, choices, lan, .. }: &Situation) -> BTreeSet<String> {
+fn chosen_keys(HostSnapshot { services, choices, lan, .. }: &HostSnapshot) -> BTreeSet<String> {
     let ports = expose::named_ports(services, choices, lan).into_iter().map(|port| port.target.exposed.service);
     let chosen = services.iter().filter(|service| service.decision == Decision::Expose);
     chosen.map(|service| service.container.key()).chain(ports).collect()
 }
 
 /// Returns the arguments of `--undo` that remove what `--all` has added, and leave the earlier choices alone.
-fn undo_arguments(before: &Situation, after: &Situation) -> Vec<String> {
+fn undo_arguments(before: &HostSnapshot, after: &HostSnapshot) -> Vec<String> {
     if before.choices.all || !after.choices.all {
         return Vec::new();
     }

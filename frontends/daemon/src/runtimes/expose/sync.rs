@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle, Scope};
 use std::time::{Duration, Instant};
 
-use expose::{Change, Situation, Target};
+use expose::{Change, HostSnapshot, Target};
 use model::ErrorCode;
 
 use super::report::NAME_TIMEOUT;
@@ -93,12 +93,12 @@ impl Exposer {
     fn start_jobs<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, listing: &Listing) {
         // A job that ends from here on may have changed its endpoint after it was read. It wakes this thread again.
         let busy = self.progress.lock().busy.clone();
-        let Some(situation) = self.plan(listing) else { return };
-        let changes = expose::changes(&situation);
+        let Some(snapshot) = self.plan(listing) else { return };
+        let changes = expose::changes(&snapshot);
 
         let mut progress = self.progress.lock();
         let mut idle_since = std::mem::take(&mut progress.idle_since);
-        for endpoint in situation.endpoints.iter().filter(|endpoint| situation.is_idle(endpoint)) {
+        for endpoint in snapshot.endpoints.iter().filter(|endpoint| snapshot.is_idle(endpoint)) {
             let since = idle_since.remove(&endpoint.id).unwrap_or_else(Instant::now);
             progress.idle_since.insert(endpoint.id.clone(), since);
         }
@@ -112,7 +112,7 @@ impl Exposer {
             }
 
             let service = key.clone();
-            let network = situation.choices.network.clone();
+            let network = snapshot.choices.network.clone();
             let work = move || self.finish(&service, self.run_job(&network, &change));
             match thread::Builder::new().name("expose-job".into()).spawn_scoped(scope, work) {
                 Ok(_) => {
@@ -124,7 +124,7 @@ impl Exposer {
     }
 
     /// Plans the services, and saves their names and containers.
-    fn plan(&self, listing: &Listing) -> Option<Situation> {
+    fn plan(&self, listing: &Listing) -> Option<HostSnapshot> {
         let exposed = self.engine.exposed();
         let _saving = self.saving.lock();
         let stored = exposed.choices().ok()?;
@@ -134,18 +134,18 @@ impl Exposer {
                 answered.remember_status(&target, &status);
             }
         }
-        let situation = self.situation(answered, listing);
+        let snapshot = self.snapshot(answered, listing);
 
-        let mut choices = situation.choices.clone();
-        choices.remember_containers(&situation.endpoints);
-        choices.remember(&situation.services, &situation.lan);
-        choices.containers.retain(|key, _| !situation.is_undone(key));
+        let mut choices = snapshot.choices.clone();
+        choices.remember_containers(&snapshot.endpoints);
+        choices.remember(&snapshot.services, &snapshot.lan);
+        choices.containers.retain(|key, _| !snapshot.is_undone(key));
         if choices != stored
             && let Err(error) = exposed.save(&choices)
         {
             tracing::debug!(%error, "failed to save the names of exposed services; will retry");
         }
-        Some(situation)
+        Some(snapshot)
     }
 
     fn run_job(&self, network: &str, change: &Change) -> Result<(), engine::Error> {

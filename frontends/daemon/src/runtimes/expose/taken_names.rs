@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::thread;
 
-use expose::{Decision, Situation, Target};
+use expose::{Decision, HostSnapshot, Target};
 
 use super::Exposer;
 
@@ -23,8 +23,8 @@ pub(super) struct TakenName {
 
 impl Exposer {
     /// Looks up the new names of the `concerned` services, all at once. Takes up to two seconds.
-    pub(super) fn taken_names(&self, situation: &Situation, concerned: &BTreeSet<String>) -> Vec<TakenName> {
-        let lan = &situation.lan;
+    pub(super) fn taken_names(&self, snapshot: &HostSnapshot, concerned: &BTreeSet<String>) -> Vec<TakenName> {
+        let lan = &snapshot.lan;
         let Some(&source) = lan.addresses.first() else { return Vec::new() };
         let is_own = |address| lan.network.as_ref().is_some_and(|id| self.engine.exposed().is_own_address(id, address));
         let look_up = |service, name: String| {
@@ -35,7 +35,7 @@ impl Exposer {
 
         thread::scope(|scope| {
             let mut lookups = Vec::new();
-            let names = new_names(situation).into_iter().filter(|(service, _)| concerned.contains(service));
+            let names = new_names(snapshot).into_iter().filter(|(service, _)| concerned.contains(service));
             for (service, name) in names.take(MAX_LOOKUPS) {
                 let builder = thread::Builder::new().name("expose-lookup".into());
                 lookups.extend(builder.spawn_scoped(scope, move || look_up(service, name)));
@@ -46,7 +46,7 @@ impl Exposer {
 }
 
 /// Returns each service that has yet to get the name in its URL, with that name.
-fn new_names(Situation { services, choices, lan, .. }: &Situation) -> BTreeSet<(String, String)> {
+fn new_names(HostSnapshot { services, choices, lan, .. }: &HostSnapshot) -> BTreeSet<(String, String)> {
     let containers = services.iter().filter(|service| service.decision == Decision::Expose).map(Target::of_service);
     let ports = expose::named_ports(services, choices, lan).into_iter().map(|port| port.target);
 

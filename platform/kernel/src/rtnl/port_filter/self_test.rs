@@ -30,7 +30,7 @@ const TRANSPORT: u16 = 34;
 const PAYLOAD_LENGTH: u16 = 600;
 
 /// A frame, which its IP ID identifies.
-struct Case {
+struct TestFrame {
     description: &'static str,
     protocol: u8,
     /// Where the open checksum starts, and how far after that it is written.
@@ -40,24 +40,29 @@ struct Case {
     is_honest: bool,
 }
 
-const fn case(description: &'static str, protocol: u8, checksum: Option<(u16, u16)>, is_honest: bool) -> Case {
-    Case { description, protocol, checksum, segment_size: 0, is_honest }
+const fn test_frame(
+    description: &'static str,
+    protocol: u8,
+    checksum: Option<(u16, u16)>,
+    is_honest: bool,
+) -> TestFrame {
+    TestFrame { description, protocol, checksum, segment_size: 0, is_honest }
 }
 
 /// The forged frames come first, so they have had their chance when the honest ones arrive.
-const CASES: [Case; 5] = [
-    case("a checksum on a UDP port", UDP, Some((TRANSPORT, 2)), false),
-    case("a checksum after the TCP header", TCP, Some((TRANSPORT + 20, 16)), false),
-    case("no offloads", UDP, None, true),
-    case("an open UDP checksum", UDP, Some((TRANSPORT, 6)), true),
-    Case { segment_size: 100, ..case("TCP segmentation offload", TCP, Some((TRANSPORT, 16)), true) },
+const TEST_FRAMES: [TestFrame; 5] = [
+    test_frame("a checksum on a UDP port", UDP, Some((TRANSPORT, 2)), false),
+    test_frame("a checksum after the TCP header", TCP, Some((TRANSPORT + 20, 16)), false),
+    test_frame("no offloads", UDP, None, true),
+    test_frame("an open UDP checksum", UDP, Some((TRANSPORT, 6)), true),
+    TestFrame { segment_size: 100, ..test_frame("TCP segmentation offload", TCP, Some((TRANSPORT, 16)), true) },
 ];
 
 /// The length of `struct virtio_net_hdr`, and the offset of the IP ID's last byte in a frame that follows it.
 const OFFLOAD_HEADER_LENGTH: usize = 10;
 const ID_OFFSET: usize = OFFLOAD_HEADER_LENGTH + 19;
 
-impl Case {
+impl TestFrame {
     /// Builds the frame, after its `struct virtio_net_hdr`. The IP stack discards it, because its checksum is wrong.
     fn build(&self, id: u8) -> Vec<u8> {
         let (start, offset) = self.checksum.unwrap_or_default();
@@ -102,10 +107,10 @@ fn exchange_frames(loopback: u32) -> Result<(), Failure> {
     socket.bind(loopback, packet::ethertype::IPV4)?;
 
     let mut missing = Vec::new();
-    for (id, case) in (0..).zip(&CASES) {
-        let sent = rustix::io::write(&socket, &case.build(id));
+    for (id, frame) in (0..).zip(&TEST_FRAMES) {
+        let sent = rustix::io::write(&socket, &frame.build(id));
         // The kernel itself may refuse a forged frame.
-        if case.is_honest {
+        if frame.is_honest {
             sent?;
             missing.push(usize::from(id));
         }
@@ -113,9 +118,11 @@ fn exchange_frames(loopback: u32) -> Result<(), Failure> {
 
     while let Some(&awaited) = missing.first() {
         let Some(id) = receive(&socket)? else {
-            return Err(format!("in its test, the program drops a frame with {}", CASES[awaited].description).into());
+            return Err(
+                format!("in its test, the program drops a frame with {}", TEST_FRAMES[awaited].description).into()
+            );
         };
-        if let Some(Case { description, is_honest: false, .. }) = CASES.get(id) {
+        if let Some(TestFrame { description, is_honest: false, .. }) = TEST_FRAMES.get(id) {
             return Err(format!("in its test, the program passes a frame with {description}").into());
         }
         missing.retain(|other| *other != id);

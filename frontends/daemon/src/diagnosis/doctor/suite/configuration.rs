@@ -3,10 +3,10 @@
 use engine::{Outcome, test_names};
 
 use super::Test;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test = Test::audit(test_names::CONFIGURATION, Scope::Host, run);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    super::audited("kernel", round.diagnosis().audit_host())
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    super::audited("kernel", cx.diagnosis().audit_host())
 }

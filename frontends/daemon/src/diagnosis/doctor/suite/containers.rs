@@ -6,7 +6,7 @@ use model::{FindingCode, Subject, compose};
 use topology::ServiceState;
 
 use super::{Test, every};
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::runtimes::docker::survey::{Listed, StartError};
 
 /// The label with the services that a container needs, such as `vpn:service_started:true,db:service_healthy:false`.
@@ -16,20 +16,20 @@ const KEEPS_EXITING: &str = "the container keeps exiting";
 
 pub(super) const TEST: Test = Test { retry: every(10), ..Test::audit("containers", Scope::Check, run) };
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    let names: Vec<&str> = round.networks().iter().map(|network| network.name.as_str()).collect();
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    let names: Vec<&str> = cx.networks().iter().map(|network| network.name.as_str()).collect();
     if names.is_empty() {
         return Outcome::NotApplicable;
     }
-    let all = match round.listing() {
+    let all = match cx.listing() {
         Ok(all) => all,
         Err(silence) => return Outcome::Unknown(silence.problem()),
     };
 
-    let bound = round.app.engine.bound_networks();
-    let chosen = round.app.exposer.as_ref().map(|exposer| exposer.chosen_containers()).unwrap_or_default();
+    let bound = cx.app.engine.bound_networks();
+    let chosen = cx.app.exposer.as_ref().map(|exposer| exposer.chosen_containers()).unwrap_or_default();
     let is_managed = |listed: &Listed| {
-        listed.is_on(&bound, &names) || chosen.contains(listed.id()) || endpoint_of(round, listed).is_some()
+        listed.is_on(&bound, &names) || chosen.contains(listed.id()) || endpoint_of(cx, listed).is_some()
     };
     let mut found = Vec::new();
     for container in all {
@@ -41,10 +41,10 @@ fn run(round: &Round<'_>, _: &str) -> Outcome {
         }
 
         if !container.is_running() {
-            found.extend(not_running(round, container));
+            found.extend(not_running(cx, container));
         } else if let Some(message) = stranding(container, owner) {
             // The subject is the endpoint that has the URL, which hides the finding about its closed port.
-            let (object, name) = match endpoint_of(round, container).or_else(|| endpoint_of(round, successor?)) {
+            let (object, name) = match endpoint_of(cx, container).or_else(|| endpoint_of(cx, successor?)) {
                 Some(endpoint) => (Subject::Endpoint, endpoint.name.as_str()),
                 None => (Subject::Container, container.name()),
             };
@@ -74,10 +74,8 @@ fn replacement<'a>(all: &'a [Listed], sidecar: &Listed) -> Option<&'a Listed> {
     })
 }
 
-fn endpoint_of<'a>(round: &'a Round<'_>, container: &Listed) -> Option<&'a EndpointView> {
-    round
-        .local_endpoints()
-        .find(|endpoint| endpoint.container.id.as_ref().is_some_and(|id| id.as_str() == container.id()))
+fn endpoint_of<'a>(cx: &'a RunContext<'_>, container: &Listed) -> Option<&'a EndpointView> {
+    cx.local_endpoints().find(|endpoint| endpoint.container.id.as_ref().is_some_and(|id| id.as_str() == container.id()))
 }
 
 /// Describes a running container that is no longer in the network namespace of its `owner`.
@@ -99,12 +97,12 @@ fn stranding(sidecar: &Listed, owner: Option<&Listed>) -> Option<String> {
     ))
 }
 
-fn not_running(round: &Round<'_>, container: &Listed) -> Option<Finding> {
+fn not_running(cx: &RunContext<'_>, container: &Listed) -> Option<Finding> {
     let Some(StartError { message, is_service, is_disconnected }) = container.start_error() else {
         return match container.unusual_state()? {
             ServiceState::Restarting => Some(not_ready(container, KEEPS_EXITING)),
             ServiceState::Exited => {
-                let url = endpoint_of(round, container)?.url()?;
+                let url = endpoint_of(cx, container)?.url()?;
                 Some(not_ready(container, &format!("{url} does not open, because the container ended with an error")))
             }
             _ => None,

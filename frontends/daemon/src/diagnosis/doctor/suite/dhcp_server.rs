@@ -4,20 +4,20 @@ use engine::{Outcome, test_names};
 use model::{FindingCode, Subject};
 
 use super::{Test, every};
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test =
     Test { name: test_names::DHCP_SERVER, scope: Scope::Check, interval: every(60), retry: every(5), subjects, run };
 
-fn subjects(round: &Round<'_>) -> Vec<String> {
-    super::in_background(round, round.diagnosis().leased_networks())
+fn subjects(cx: &RunContext<'_>) -> Vec<String> {
+    super::in_background(cx, cx.diagnosis().leased_networks())
 }
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let diagnosis = round.diagnosis();
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let diagnosis = cx.diagnosis();
     // Silence takes seven seconds, which a user need not wait for if its cause is known.
-    if !round.is_background()
-        && let Some(network) = round.networks().iter().find(|network| network.id.as_str() == id)
+    if !cx.is_background()
+        && let Some(network) = cx.networks().iter().find(|network| network.id.as_str() == id)
         && diagnosis.explains(TEST.name, FindingCode::DhcpServerUnreachable, Subject::Network, &network.name)
     {
         return Outcome::NotApplicable;

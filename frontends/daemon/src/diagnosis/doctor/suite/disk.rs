@@ -7,15 +7,15 @@ use model::view::Finding;
 use model::{FindingCode, Subject};
 
 use super::Test;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 /// A disk is nearly full if it has less than this many bytes free, and also less than a tenth of its size.
 const MIN_FREE_BYTES: u64 = 512 << 20;
 
 pub(super) const TEST: Test = Test::audit("disk", Scope::Check, run);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    let Some(managed) = &round.app.managed else { return Outcome::NotApplicable };
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    let Some(managed) = &cx.app.managed else { return Outcome::NotApplicable };
     let store = &managed.config.local;
     Outcome::Audited(recovery(store).into_iter().chain(disk_space(store)).collect())
 }

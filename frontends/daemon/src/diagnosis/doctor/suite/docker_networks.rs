@@ -9,7 +9,7 @@ use model::{FindingCode, Runtime, Subject, setup};
 
 use super::{Test, every};
 use crate::app::App;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::runtimes::docker;
 
 /// How long Docker may still list a network that it has asked the plugin to remove.
@@ -20,24 +20,24 @@ pub(super) const TEST: Test = Test { retry: every(30), ..Test::audit("Docker net
 /// This test does not contact Docker, so every view can afford it.
 pub(super) const PRUNED: Test = Test::audit("pruned networks", Scope::Host, find_pruned);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    let socket = round.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    let socket = cx.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
     let Some(socket) = socket else { return Outcome::NotApplicable };
 
-    Outcome::Audited(unknown_docker_networks(round.app, socket))
+    Outcome::Audited(unknown_docker_networks(cx.app, socket))
 }
 
-fn find_pruned(round: &Round<'_>, _: &str) -> Outcome {
-    Outcome::Audited(round.networks().iter().filter_map(|network| pruned(round, network)).collect())
+fn find_pruned(cx: &RunContext<'_>, _: &str) -> Outcome {
+    Outcome::Audited(cx.networks().iter().filter_map(|network| pruned(cx, network)).collect())
 }
 
 /// Reports a network that `trunkline setup` created in this host's Docker, which no longer has it.
-fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
-    let this = round.hosts().iter().find(|host| host.this)?;
+fn pruned(cx: &RunContext<'_>, network: &NetworkView) -> Option<Finding> {
+    let this = cx.hosts().iter().find(|host| host.this)?;
     let is_expected = network.labels.get(setup::DOCKER_HOST_LABEL)? == this.id.as_str();
     // Setup runs a check before it creates Docker's network.
     let is_in_setup = network.endpoints.iter().any(|endpoint| endpoint.name.starts_with(setup::CONTAINER_PREFIX));
-    if !is_expected || is_in_setup || round.diagnosis().is_in_docker(&network.id) || is_only_exposed(round, network) {
+    if !is_expected || is_in_setup || cx.diagnosis().is_in_docker(&network.id) || is_only_exposed(cx, network) {
         return None;
     }
 
@@ -51,9 +51,9 @@ fn pruned(round: &Round<'_>, network: &NetworkView) -> Option<Finding> {
 
 /// Returns whether services are exposed on `network`, and none of Docker's stopped containers is known to need it.
 /// Docker does not see exposed services, so each prune on such a server removes the network, and nothing misses it.
-fn is_only_exposed(round: &Round<'_>, network: &NetworkView) -> bool {
-    let choices = round.app.engine.exposed().choices().unwrap_or_default();
-    let services = round.exposed().into_iter().flat_map(|situation| &situation.services);
+fn is_only_exposed(cx: &RunContext<'_>, network: &NetworkView) -> bool {
+    let choices = cx.app.engine.exposed().choices().unwrap_or_default();
+    let services = cx.exposed().into_iter().flat_map(|snapshot| &snapshot.services);
     let mut containers = services.map(|service| &service.container).filter(|it| it.runtime == Runtime::Docker);
     !choices.is_empty() && choices.network == network.name && !containers.any(|it| it.networks.contains(&network.name))
 }

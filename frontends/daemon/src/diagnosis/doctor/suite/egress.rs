@@ -11,13 +11,13 @@ use policy::Direction;
 use super::Test;
 use crate::diagnosis::doctor::confirm::Probe;
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, Sender};
 
 pub(super) const TEST: Test = Test::of_containers("egress", run);
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::EgressBlocked, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::EgressBlocked, id) else {
         return Outcome::NotApplicable;
     };
     let settings = &container.network.settings;
@@ -57,7 +57,7 @@ fn probe(container: &Container<'_>, family: Family) -> Outcome {
 fn uses_other_overlay(container: &Container<'_>, to: IpAddr) -> bool {
     let Some(Route::Via { source: Some(source), .. }) = container.sender().route(to) else { return false };
     let own = container.endpoint;
-    let all = container.round.networks().iter().flat_map(|network| &network.endpoints);
+    let all = container.cx.networks().iter().flat_map(|network| &network.endpoints);
     let others = all.filter(|other| other.host == own.host && other.id != own.id);
     others.flat_map(|other| &other.egress).flat_map(|egress| &egress.addresses).any(|it| it.addr() == source)
 }

@@ -3,12 +3,12 @@
 use engine::Outcome;
 
 use super::Test;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test = Test::audit("exposed services", Scope::Host, run);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    match &round.app.exposer {
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    match &cx.app.exposer {
         Some(exposer) => Outcome::Audited(exposer.findings()),
         None => Outcome::NotApplicable,
     }

@@ -12,15 +12,15 @@ use model::{FindingCode, Subject};
 use super::{Test, every};
 use crate::diagnosis::doctor::confirm::{Failure, Probe};
 use crate::diagnosis::doctor::container::Container;
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, Sender, WAIT};
 
 /// In the background, this runs only if the gateway has ignored the probes of the switch port's test.
 pub(super) const TEST: Test =
     Test { retry: every(5), subjects: super::endpoints, ..Test::of_containers(test_names::GATEWAY, run) };
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::GatewayUnreachable, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::GatewayUnreachable, id) else {
         return Outcome::NotApplicable;
     };
 
@@ -47,7 +47,7 @@ pub(super) fn find(container: &Container<'_>, family: Family) -> Option<(IpAddr,
 fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcome {
     let sender = container.sender();
     let is_expected = should_exist(container, gateway, is_default);
-    if container.round.is_background() && !is_expected {
+    if container.cx.is_background() && !is_expected {
         return Outcome::NotApplicable;
     }
 
@@ -64,7 +64,7 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
     }
     if !is_expected {
         let reason = format!("{gateway} is silent, but the LAN may have no router");
-        let is_relied_on = is_default && !container.round.diagnosis().rests_on_dummy(&container.network.parent);
+        let is_relied_on = is_default && !container.cx.diagnosis().rests_on_dummy(&container.network.parent);
         return if is_relied_on { Outcome::Unknown(reason) } else { Outcome::Skipped(reason) };
     }
 
@@ -76,9 +76,9 @@ fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcom
     );
     let request = sender.request(gateway);
     let mut failure = Failure { probe: Probe::Arp, message, target: gateway, request, retry: &responds };
-    if !container.round.is_background() && ignores_host(container, gateway) && !container.has_stopped() {
+    if !container.cx.is_background() && ignores_host(container, gateway) && !container.has_stopped() {
         // A diagnosis of the container's path would take seconds, and add nothing.
-        container.round.conclude(TEST.name, &container.network.name);
+        container.cx.conclude(TEST.name, &container.network.name);
         return Outcome::Confirmed(container.fault(&failure, None));
     }
 
@@ -131,7 +131,7 @@ fn should_exist(container: &Container<'_>, gateway: IpAddr, is_default: bool) ->
     if container.has_responded(TEST.name, gateway) {
         return true;
     }
-    if container.round.diagnosis().rests_on_dummy(&container.network.parent) {
+    if container.cx.diagnosis().rests_on_dummy(&container.network.parent) {
         return false;
     }
 

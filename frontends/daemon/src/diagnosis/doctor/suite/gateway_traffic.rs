@@ -11,18 +11,18 @@ use policy::Direction;
 use super::{Test, gateway};
 use crate::diagnosis::doctor::confirm::Probe;
 use crate::diagnosis::doctor::container::Container;
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, Sender};
 
 pub(super) const TEST: Test = Test::of_containers("gateway traffic", run);
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     // Both tests report the same code, so the board would not hide this one's.
-    round.wait_for(gateway::TEST.name);
-    let Some(container) = Container::open(round, TEST.name, FindingCode::GatewayUnreachable, id) else {
+    cx.wait_for(gateway::TEST.name);
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::GatewayUnreachable, id) else {
         return Outcome::NotApplicable;
     };
-    if !round.diagnosis().faults_of(gateway::TEST.name, id).is_empty() {
+    if !cx.diagnosis().faults_of(gateway::TEST.name, id).is_empty() {
         return Outcome::NotApplicable;
     }
     super::combine([Family::Ipv4, Family::Ipv6].into_iter().map(|family| probe(&container, family)))

@@ -11,13 +11,13 @@ use policy::Direction;
 use super::Test;
 use crate::diagnosis::doctor::confirm::Probe;
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN, OTHER_INTERFACE};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::Sender;
 
 pub(super) const TEST: Test = Test::of_containers("host access", run);
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::HostAccessUnavailable, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::HostAccessUnavailable, id) else {
         return Outcome::NotApplicable;
     };
 

@@ -5,23 +5,23 @@
 use engine::Outcome;
 
 use super::Test;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::diagnosis::doctor::sender::Sender;
 
 pub(super) const TEST: Test = Test::audit("idle networks", Scope::Check, run);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     let links = Sender::Host.links();
-    for network in round.networks() {
+    for network in cx.networks() {
         let driver = network.settings.driver;
         let Some(parent) = links.iter().find(|link| link.name == network.parent) else { continue };
         let is_vlan_or_routed = driver.is_routed() || (parent.vlan.is_some() && !driver.is_overlay());
-        if !is_vlan_or_routed || network.internal || round.diagnosis().rests_on_dummy(&network.parent) {
+        if !is_vlan_or_routed || network.internal || cx.diagnosis().rests_on_dummy(&network.parent) {
             continue;
         }
 
-        if !round.local_endpoints().any(|endpoint| endpoint.network_id == network.id) {
-            round.coverage.lock().miss(format!("network {}", network.name), "no container on this host");
+        if !cx.local_endpoints().any(|endpoint| endpoint.network_id == network.id) {
+            cx.coverage.lock().miss(format!("network {}", network.name), "no container on this host");
         }
     }
     Outcome::NotApplicable

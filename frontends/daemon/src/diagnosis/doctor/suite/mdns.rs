@@ -10,7 +10,7 @@ use probe::path::liveness;
 
 use super::Test;
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, WAIT};
 
 /// The time that a new container needs to claim its names (RFC 6762 section 8.1), with a margin for its runtime.
@@ -19,8 +19,8 @@ const CLAIM_TIME: Duration = Duration::from_secs(4);
 pub(super) const TEST: Test = Test { subjects: super::endpoints, ..Test::of_containers(".local name", run) };
 
 /// Looks up the name that `status` shows for the container.
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::DnsLookupFailed, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::DnsLookupFailed, id) else {
         return Outcome::NotApplicable;
     };
     if !container.network.settings.mdns || container.network.internal {
@@ -68,14 +68,14 @@ fn claimed_name(container: &Container<'_>) -> Option<String> {
     }
 
     let deadline = Instant::now() + CLAIM_TIME.saturating_sub(container.age());
-    while name.is_none() && Instant::now() < deadline && container.round.diagnosis().sleep(SHORT_WAIT) {
+    while name.is_none() && Instant::now() < deadline && container.cx.diagnosis().sleep(SHORT_WAIT) {
         name = current_name(container);
     }
     name
 }
 
 fn current_name(container: &Container<'_>) -> Option<String> {
-    let networks = container.round.app.engine.local_view().networks();
+    let networks = container.cx.app.engine.local_view().networks();
     let mut endpoints = networks.into_iter().flat_map(|network| network.endpoints);
     endpoints.find(|endpoint| endpoint.id == container.endpoint.id)?.mdns_names.into_iter().next()
 }

@@ -3,15 +3,15 @@
 use engine::Outcome;
 
 use super::{Test, every};
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test =
     Test { name: "members", scope: Scope::Store, interval: every(10), retry: every(10), subjects, run };
 
-fn subjects(round: &Round<'_>) -> Vec<String> {
-    if round.is_background() && !round.diagnosis().doubts_members() { Vec::new() } else { vec![String::new()] }
+fn subjects(cx: &RunContext<'_>) -> Vec<String> {
+    if cx.is_background() && !cx.diagnosis().doubts_members() { Vec::new() } else { vec![String::new()] }
 }
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    Outcome::Audited(round.diagnosis().audit_members())
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    Outcome::Audited(cx.diagnosis().audit_members())
 }

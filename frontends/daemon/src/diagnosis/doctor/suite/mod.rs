@@ -35,7 +35,7 @@ use engine::Outcome;
 use model::view::Finding;
 use model::{FindingCode, Subject};
 
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 /// All tests. A test comes in a later stage than those that can find its causes, which saves it from waiting in vain.
 pub(super) const STAGES: [Stage; 6] = [
@@ -91,32 +91,32 @@ pub(super) struct Test {
     pub(super) interval: Option<Duration>,
     /// How often a subject that has failed is tested in the background.
     pub(super) retry: Option<Duration>,
-    /// Returns the IDs of the subjects to test in a round. A request also tests those that have a finding.
-    pub(super) subjects: fn(&Round<'_>) -> Vec<String>,
+    /// Returns the IDs of the subjects to test in a run. A request also tests those that have a finding.
+    pub(super) subjects: fn(&RunContext<'_>) -> Vec<String>,
     /// Tests one subject, which may no longer exist.
-    pub(super) run: fn(&Round<'_>, &str) -> Outcome,
+    pub(super) run: fn(&RunContext<'_>, &str) -> Outcome,
 }
 
 impl Test {
     /// Creates a test that `check` runs for each local endpoint that can open connections.
-    const fn of_containers(name: &'static str, run: fn(&Round<'_>, &str) -> Outcome) -> Self {
+    const fn of_containers(name: &'static str, run: fn(&RunContext<'_>, &str) -> Outcome) -> Self {
         Self { name, scope: Scope::Check, interval: None, retry: every(10), subjects: clients, run }
     }
 
     /// Creates a test that has one subject, whose ID is empty, and that runs only on request.
-    const fn audit(name: &'static str, scope: Scope, run: fn(&Round<'_>, &str) -> Outcome) -> Self {
+    const fn audit(name: &'static str, scope: Scope, run: fn(&RunContext<'_>, &str) -> Outcome) -> Self {
         Self { name, scope, interval: None, retry: None, subjects: |_| vec![String::new()], run }
     }
 }
 
 /// Returns the IDs of all local endpoints.
-fn endpoints(round: &Round<'_>) -> Vec<String> {
-    round.local_endpoints().map(|endpoint| endpoint.id.to_string()).collect()
+fn endpoints(cx: &RunContext<'_>) -> Vec<String> {
+    cx.local_endpoints().map(|endpoint| endpoint.id.to_string()).collect()
 }
 
 /// Returns the IDs of the local endpoints that can open connections. Those of exposed containers only reply.
-fn clients(round: &Round<'_>) -> Vec<String> {
-    let clients = round.local_endpoints().filter(|endpoint| endpoint.exposed.is_none());
+fn clients(cx: &RunContext<'_>) -> Vec<String> {
+    let clients = cx.local_endpoints().filter(|endpoint| endpoint.exposed.is_none());
     clients.map(|endpoint| endpoint.id.to_string()).collect()
 }
 
@@ -147,8 +147,8 @@ fn combine(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
 }
 
 /// Returns `subjects` in the background, and none for a request, which then repeats only the tests that have failed.
-fn in_background(round: &Round<'_>, subjects: impl IntoIterator<Item = String>) -> Vec<String> {
-    if round.is_background() { subjects.into_iter().collect() } else { Vec::new() }
+fn in_background(cx: &RunContext<'_>, subjects: impl IntoIterator<Item = String>) -> Vec<String> {
+    if cx.is_background() { subjects.into_iter().collect() } else { Vec::new() }
 }
 
 #[cfg(test)]

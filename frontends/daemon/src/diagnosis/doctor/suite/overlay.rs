@@ -12,16 +12,16 @@ use policy::Direction;
 use super::{Test, every, tunnel};
 use crate::diagnosis::doctor::confirm::Probe;
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN, OTHER_INTERFACE};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 
 /// Finding the other hosts' containers may read the store, so failures are repeated slowly.
 pub(super) const TEST: Test = Test { retry: every(30), subjects, ..Test::of_containers("overlay traffic", run) };
 
-fn subjects(round: &Round<'_>) -> Vec<String> {
+fn subjects(cx: &RunContext<'_>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut chosen = Vec::new();
-    for id in super::clients(round) {
-        if let Some((network, _)) = round.endpoint(&id)
+    for id in super::clients(cx) {
+        if let Some((network, _)) = cx.endpoint(&id)
             && network.settings.driver.has_stored_peers()
             && seen.insert(&network.id)
         {
@@ -31,13 +31,13 @@ fn subjects(round: &Round<'_>) -> Vec<String> {
     chosen
 }
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     // The board cannot relate a network's finding to another host's tunnel, so the order matters.
-    round.wait_for(tunnel::TEST.name);
-    let Some(container) = Container::open(round, TEST.name, FindingCode::OverlayTrafficLost, id) else {
+    cx.wait_for(tunnel::TEST.name);
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::OverlayTrafficLost, id) else {
         return Outcome::NotApplicable;
     };
-    let Some(inventory) = round.inventory() else { return Outcome::NotApplicable };
+    let Some(inventory) = cx.inventory() else { return Outcome::NotApplicable };
 
     let mut paths = Vec::new();
     for peer in peers(&container, inventory) {
@@ -51,10 +51,10 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 /// Returns the oldest endpoint, which is the least likely to be starting or stopping, of each host whose tunnel has no
 /// known problem.
 fn peers<'a>(container: &Container<'_>, inventory: &'a Inventory) -> Vec<&'a EndpointView> {
-    let round = container.round;
+    let cx = container.cx;
     let mut hosts = BTreeSet::new();
-    for host in round.hosts().iter().filter(|host| !host.this && host.status == HostState::Alive) {
-        if round.diagnosis().faults_of(tunnel::TEST.name, host.id.as_str()).is_empty() {
+    for host in cx.hosts().iter().filter(|host| !host.this && host.status == HostState::Alive) {
+        if cx.diagnosis().faults_of(tunnel::TEST.name, host.id.as_str()).is_empty() {
             hosts.insert(&host.id);
         }
     }

@@ -8,15 +8,15 @@ use model::view::EndpointView;
 use super::Test;
 use crate::diagnosis::doctor::confirm::{Failure, Probe};
 use crate::diagnosis::doctor::container::Container;
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 
 /// The length of the longest label (RFC 1035 section 2.3.4).
 const MAX_LABEL_BYTES: usize = 63;
 
 pub(super) const TEST: Test = Test::of_containers("container name", run);
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::DnsLookupFailed, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::DnsLookupFailed, id) else {
         return Outcome::NotApplicable;
     };
     let Some(name) = own_name(container.endpoint) else { return Outcome::NotApplicable };

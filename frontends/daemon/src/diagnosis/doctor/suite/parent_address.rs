@@ -9,23 +9,23 @@ use model::view::{Finding, NetworkView, ParentView};
 use model::{FindingCode, Subject, setup};
 
 use super::Test;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test = Test::audit("parent address", Scope::Host, run);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    let mut lans = Vec::from_iter(round.networks());
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    let mut lans = Vec::from_iter(cx.networks());
     lans.retain(|network| network.settings.dhcp && network.settings.mdns);
     if lans.is_empty() {
         return Outcome::NotApplicable;
     }
     // The host's audit reports a kernel that cannot be read.
-    let Ok(parents) = round.app.engine.parents() else { return Outcome::NotApplicable };
+    let Ok(parents) = cx.app.engine.parents() else { return Outcome::NotApplicable };
 
     lans.retain(|network| has_lost_address(network, &parents));
     lans.sort_by_key(|network| &network.parent);
     lans.dedup_by_key(|network| &network.parent);
-    Outcome::Audited(lans.into_iter().map(|network| finding(round, network)).collect())
+    Outcome::Audited(lans.into_iter().map(|network| finding(cx, network)).collect())
 }
 
 fn has_lost_address(network: &NetworkView, parents: &[ParentView]) -> bool {
@@ -48,11 +48,11 @@ fn has_lost_address(network: &NetworkView, parents: &[ParentView]) -> bool {
     is_auto || network.labels.contains_key(setup::DOCKER_HOST_LABEL)
 }
 
-fn finding(round: &Round<'_>, network: &NetworkView) -> Finding {
+fn finding(cx: &RunContext<'_>, network: &NetworkView) -> Finding {
     let parent = &network.parent;
-    let users = Vec::from_iter(round.networks().iter().filter(|other| other.parent == *parent));
+    let users = Vec::from_iter(cx.networks().iter().filter(|other| other.parent == *parent));
     let names = Vec::from_iter(users.iter().map(|user| user.name.as_str())).join(" and ");
-    let mut exposed = round.local_endpoints().filter(|endpoint| endpoint.exposed.is_some());
+    let mut exposed = cx.local_endpoints().filter(|endpoint| endpoint.exposed.is_some());
     let has_exposed = exposed.any(|endpoint| users.iter().any(|user| user.id == endpoint.network_id));
 
     let restore = if Path::new("/run/NetworkManager/devices").exists() {

@@ -9,24 +9,24 @@ use model::{FindingCode, Subject, compose};
 
 use super::Test;
 use crate::diagnosis::doctor::container::Container;
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 
 pub(super) const TEST: Test = Test::of_containers("project names", run);
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some((network, endpoint)) = round.endpoint(id) else { return Outcome::NotApplicable };
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some((network, endpoint)) = cx.endpoint(id) else { return Outcome::NotApplicable };
     let Some(project) = endpoint.labels.project() else { return Outcome::NotApplicable };
     let mut others = Vec::from_iter(&network.endpoints);
     others.retain(|other| other.labels.project() != Some(project) && !other.identity_unknown);
 
-    let members = round.listing().iter().flatten().filter(|listed| listed.label(compose::PROJECT) == Some(project));
+    let members = cx.listing().iter().flatten().filter(|listed| listed.label(compose::PROJECT) == Some(project));
     let mut names: BTreeSet<&str> = members.filter_map(|member| member.label(compose::SERVICE)).collect();
     names.retain(|name| !has_alias(endpoint, name) && others.iter().any(|other| has_alias(other, name)));
     if names.is_empty() {
         return Outcome::NotApplicable;
     }
 
-    let Some(container) = Container::open(round, TEST.name, FindingCode::DnsLookupFailed, id) else {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::DnsLookupFailed, id) else {
         return Outcome::NotApplicable;
     };
     let Some(&server) = container.resolver().servers.first() else { return Outcome::NotApplicable };

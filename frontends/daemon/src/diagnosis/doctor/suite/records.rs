@@ -3,10 +3,10 @@
 use engine::{Outcome, test_names};
 
 use super::{Test, every};
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test = Test { retry: every(60), ..Test::audit(test_names::RECORDS, Scope::Store, run) };
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    super::audited("store", round.diagnosis().audit_records())
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    super::audited("store", cx.diagnosis().audit_records())
 }

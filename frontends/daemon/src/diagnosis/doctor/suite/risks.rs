@@ -3,14 +3,14 @@
 use engine::Outcome;
 
 use super::Test;
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 
 pub(super) const TEST: Test = Test::audit("risks", Scope::Check, run);
 
-fn run(round: &Round<'_>, _: &str) -> Outcome {
-    let mut warnings = round.app.engine.warnings();
-    if let Some(rules) = round.app.engine.exposed().rules()
-        && let Some(inventory) = round.inventory()
+fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
+    let mut warnings = cx.app.engine.warnings();
+    if let Some(rules) = cx.app.engine.exposed().rules()
+        && let Some(inventory) = cx.inventory()
     {
         warnings.extend(explain::policy_gaps(inventory, &rules));
     }

@@ -13,24 +13,24 @@ use policy::Direction;
 
 use super::{Test, every};
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN, OTHER_INTERFACE};
-use crate::diagnosis::doctor::round::{Round, Scope};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::diagnosis::doctor::sender::{Sender, WAIT};
 
 pub(super) const TEST: Test =
     Test { name: "router", scope: Scope::Check, interval: every(20), retry: every(5), subjects, run };
 
-fn subjects(round: &Round<'_>) -> Vec<String> {
-    round.diagnosis().routed_endpoints().iter().map(ToString::to_string).collect()
+fn subjects(cx: &RunContext<'_>) -> Vec<String> {
+    cx.diagnosis().routed_endpoints().iter().map(ToString::to_string).collect()
 }
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::GatewayUnreachable, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::GatewayUnreachable, id) else {
         return Outcome::NotApplicable;
     };
     if container.network.settings.export_routes && container.endpoint.not_ready {
         return Outcome::Skipped("the container's route is withdrawn until it is ready".into());
     }
-    let uplinks = match round.diagnosis().uplinks(&container.network.id) {
+    let uplinks = match cx.diagnosis().uplinks(&container.network.id) {
         Ok(uplinks) => uplinks,
         Err(error) => return Outcome::Unknown(error.to_string()),
     };
@@ -68,8 +68,8 @@ fn probe(container: &Container<'_>, uplink: &Uplink) -> Outcome {
     match compare_with_host(container, uplink, own, router) {
         _ if gets_reply() || reaches_dns_server(container, uplink) => Outcome::Passed,
         _ if container.has_stopped() => Outcome::NotApplicable,
-        Outcome::Failed(fault) if !container.round.is_background() => {
-            container.round.conclude(TEST.name, &container.network.name);
+        Outcome::Failed(fault) if !container.cx.is_background() => {
+            container.cx.conclude(TEST.name, &container.network.name);
             Outcome::Confirmed(fault)
         }
         outcome => outcome,

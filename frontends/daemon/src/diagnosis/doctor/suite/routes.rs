@@ -12,17 +12,17 @@ use model::view::{EndpointView, Finding};
 use model::{EndpointRoute, FindingCode, Runtime, Subject};
 
 use super::{Test, every};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender;
 use crate::diagnosis::doctor::sender::{Sender, WAIT};
 
 pub(super) const TEST: Test = Test { retry: every(5), ..Test::of_containers(test_names::ROUTES, run) };
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some((_, endpoint)) = round.endpoint(id) else { return Outcome::NotApplicable };
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some((_, endpoint)) = cx.endpoint(id) else { return Outcome::NotApplicable };
     // An interface that is down or missing has no routes either.
-    if round.diagnosis().explains(TEST.name, FindingCode::GatewayUnreachable, Subject::Endpoint, &endpoint.name)
-        && round.diagnosis().faults_of(TEST.name, id).is_empty()
+    if cx.diagnosis().explains(TEST.name, FindingCode::GatewayUnreachable, Subject::Endpoint, &endpoint.name)
+        && cx.diagnosis().faults_of(TEST.name, id).is_empty()
     {
         return Outcome::NotApplicable;
     }
@@ -32,14 +32,14 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 
     // The runtime may be configuring the interface, or the DHCP server may have moved the container.
     thread::sleep(WAIT);
-    let networks = round.app.engine.local_view().networks();
+    let networks = cx.app.engine.local_view().networks();
     let current = networks.iter().flat_map(|network| &network.endpoints).find(|other| other.id == endpoint.id);
     let Some(part) = current.and_then(missing_part) else { return Outcome::Passed };
 
     let message =
         format!("{part} is missing; hint: to undo changes made inside the container, disconnect and reconnect it");
     let finding = Finding::new(FindingCode::InterfaceModified, Subject::Endpoint, &endpoint.name, message);
-    if round.diagnosis().is_known(TEST.name, &finding) {
+    if cx.diagnosis().is_known(TEST.name, &finding) {
         Outcome::NotApplicable
     } else {
         Outcome::Confirmed(finding.into())

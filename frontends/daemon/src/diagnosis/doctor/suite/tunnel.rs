@@ -9,8 +9,8 @@ use model::{FindingCode, Problem, Subject};
 use probe::underlay::{COMMON_MTUS, Fragmentation, Request, Session};
 
 use super::{Test, every};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::diagnosis::doctor::peer;
-use crate::diagnosis::doctor::round::{Round, Scope};
 
 /// Time to wait for a reply through WireGuard. It is short, so that it does not delay a shutdown.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,34 +26,34 @@ const VXLAN_ATTEMPTS: usize = 3;
 pub(super) const TEST: Test =
     Test { name: "tunnel", scope: Scope::Check, interval: every(10), retry: every(5), subjects, run };
 
-fn subjects(round: &Round<'_>) -> Vec<String> {
-    if round.app.engine.watched_revision().is_none() {
+fn subjects(cx: &RunContext<'_>) -> Vec<String> {
+    if cx.app.engine.watched_revision().is_none() {
         return Vec::new();
     }
 
-    let others = round.hosts().iter().filter(|host| !host.this);
-    if round.is_background() {
+    let others = cx.hosts().iter().filter(|host| !host.this);
+    if cx.is_background() {
         return others.map(|host| host.id.to_string()).collect();
     }
-    others.filter(|host| round.diagnosis().tunnels_to(&host.id).is_some()).map(|host| host.id.to_string()).collect()
+    others.filter(|host| cx.diagnosis().tunnels_to(&host.id).is_some()).map(|host| host.id.to_string()).collect()
 }
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let diagnosis = round.diagnosis();
-    let Some(host) = round.hosts().iter().find(|host| host.id.as_str() == id) else { return Outcome::NotApplicable };
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let diagnosis = cx.diagnosis();
+    let Some(host) = cx.hosts().iter().find(|host| host.id.as_str() == id) else { return Outcome::NotApplicable };
     let Some(tunnels) = diagnosis.tunnels_to(&host.id) else { return Outcome::NotApplicable };
-    if !round.is_background() && diagnosis.explains(TEST.name, FindingCode::VxlanBlocked, Subject::Host, &host.name) {
+    if !cx.is_background() && diagnosis.explains(TEST.name, FindingCode::VxlanBlocked, Subject::Host, &host.name) {
         return Outcome::NotApplicable;
     }
 
-    let path = Path { round, host, tunnels };
+    let path = Path { cx, host, tunnels };
     let vxlan = path.tunnels.vxlan.iter().take(MAX_PORTS).map(|(port, demand)| path.test_vxlan(*port, demand));
     super::combine(vxlan.chain(path.tunnels.wireguard.iter().map(|demand| path.test_wireguard(demand))))
 }
 
 /// The way to another host.
 struct Path<'a> {
-    round: &'a Round<'a>,
+    cx: &'a RunContext<'a>,
     host: &'a HostView,
     tunnels: Tunnels,
 }
@@ -61,7 +61,7 @@ struct Path<'a> {
 impl Path<'_> {
     /// Reports a failure. In the background, it must repeat, which leaves time to notice a host that is down.
     fn fail(&self, finding: Finding) -> Outcome {
-        if self.round.is_background() { Outcome::Failed(finding.into()) } else { Outcome::Confirmed(finding.into()) }
+        if self.cx.is_background() { Outcome::Failed(finding.into()) } else { Outcome::Confirmed(finding.into()) }
     }
 
     fn test_vxlan(&self, port: u16, demand: &Demand) -> Outcome {
@@ -71,7 +71,7 @@ impl Path<'_> {
         };
         let mut result = self.probe_vxlan(port, demand);
         for _ in 1..VXLAN_ATTEMPTS {
-            if is_blocked(&result) && !self.round.is_background() {
+            if is_blocked(&result) && !self.cx.is_background() {
                 result = self.probe_vxlan(port, demand);
             }
         }
@@ -98,7 +98,7 @@ impl Path<'_> {
     /// not take part.
     fn probe_vxlan(&self, port: u16, demand: &Demand) -> Result<Option<Finding>, String> {
         let Tunnels { local, remote, .. } = &self.tunnels;
-        let query = |request| peer::query(self.round, self.host, request);
+        let query = |request| peer::query(self.cx, self.host, request);
         let session = Session::start(local.vtep, SocketAddr::new(remote.vtep, port), &query)?;
 
         let full = u16::try_from(demand.size).unwrap_or(u16::MAX);
@@ -138,16 +138,15 @@ impl Path<'_> {
 
     /// Blames the tunnel only with a sign that the host is up: a response from its daemon, or a lease that lasts.
     fn report_silence(&self, finding: Finding) -> Outcome {
-        let diagnosis = self.round.diagnosis();
+        let diagnosis = self.cx.diagnosis();
         let known = diagnosis.faults_of(TEST.name, self.host.id.as_str());
         let is_proven = known.iter().any(|fault| fault.finding.code == finding.code);
-        if (is_proven && diagnosis.holds_lease(&self.host.id))
-            || peer::query(self.round, self.host, Request::Ping).is_ok()
+        if (is_proven && diagnosis.holds_lease(&self.host.id)) || peer::query(self.cx, self.host, Request::Ping).is_ok()
         {
             return self.fail(finding);
         }
 
-        if !self.round.is_background() {
+        if !self.cx.is_background() {
             return Outcome::Confirmed(Finding { code: FindingCode::CheckInconclusive, ..finding }.into());
         }
         if self.silence_outlasts_lease() {
@@ -159,7 +158,7 @@ impl Path<'_> {
 
     /// Returns whether the tunnel stays silent for so long that the host must have renewed its lease meanwhile.
     fn silence_outlasts_lease(&self) -> bool {
-        let diagnosis = self.round.diagnosis();
+        let diagnosis = self.cx.diagnosis();
         let started = Instant::now();
         while diagnosis.holds_lease(&self.host.id) {
             if started.elapsed() > diagnosis.lease_lifetime() {
@@ -174,7 +173,7 @@ impl Path<'_> {
 
     /// Sends an echo request that has `size` bytes on the underlay. Returns `None` if it cannot be sent.
     fn echo(&self, size: u32) -> Option<Result<(), Problem>> {
-        let diagnosis = self.round.diagnosis();
+        let diagnosis = self.cx.diagnosis();
         if diagnosis.is_stopping() {
             return None;
         }

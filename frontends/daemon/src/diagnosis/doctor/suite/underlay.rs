@@ -10,8 +10,8 @@ use model::{FindingCode, Host, Problem, Subject};
 use probe::underlay::{Error, Fragmentation, SMALL_PROBE_BYTES, Session, TestEnd};
 
 use super::{Test, every};
+use crate::diagnosis::doctor::context::{RunContext, Scope};
 use crate::diagnosis::doctor::peer;
-use crate::diagnosis::doctor::round::{Round, Scope};
 
 /// Time to wait for a reply through the WireGuard tunnel, which allows for one repeated handshake.
 const WIREGUARD_TIMEOUT: Duration = Duration::from_secs(6);
@@ -21,22 +21,22 @@ const VXLAN_HEADERS: u32 = 8 + 8 + 14;
 pub(super) const TEST: Test =
     Test { name: "underlay", scope: Scope::Check, interval: None, retry: every(60), subjects, run };
 
-fn subjects(round: &Round<'_>) -> Vec<String> {
-    if round.scope != Scope::Peers {
+fn subjects(cx: &RunContext<'_>) -> Vec<String> {
+    if cx.scope != Scope::Peers {
         return Vec::new();
     }
-    round.hosts().iter().filter(|host| !host.this).map(|host| host.id.to_string()).collect()
+    cx.hosts().iter().filter(|host| !host.this).map(|host| host.id.to_string()).collect()
 }
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(path) = Path::find(round, id) else { return Outcome::NotApplicable };
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(path) = Path::find(cx, id) else { return Outcome::NotApplicable };
     let Path { local, remote, host, .. } = &path;
-    let is_used = round.diagnosis().tunnels_to(&remote.id).is_some();
+    let is_used = cx.diagnosis().tunnels_to(&remote.id).is_some();
 
     // A closed port that nothing uses is no fault of this host. If it is used, the tunnel's test finds it.
-    let known = round.diagnosis().faults_of(TEST.name, id);
+    let known = cx.diagnosis().faults_of(TEST.name, id);
     let breaks_traffic = is_used && known.iter().any(|fault| fault.finding.code == FindingCode::VxlanTransferFailed);
-    if round.scope != Scope::Peers && !breaks_traffic {
+    if cx.scope != Scope::Peers && !breaks_traffic {
         return Outcome::NotApplicable;
     }
 
@@ -59,19 +59,19 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 
 /// The way to another host.
 struct Path<'a> {
-    round: &'a Round<'a>,
+    cx: &'a RunContext<'a>,
     host: &'a HostView,
     local: Host,
     remote: Host,
 }
 
 impl<'a> Path<'a> {
-    fn find(round: &'a Round<'a>, id: &str) -> Option<Self> {
-        let this = round.hosts().iter().find(|host| host.this)?;
-        let host = round.hosts().iter().find(|host| host.id.as_str() == id)?;
-        let local = round.app.engine.find_host(&|record| record.id == this.id)?;
-        let remote = round.app.engine.find_host(&|record| record.id == host.id)?;
-        Some(Self { round, host, local, remote })
+    fn find(cx: &'a RunContext<'a>, id: &str) -> Option<Self> {
+        let this = cx.hosts().iter().find(|host| host.this)?;
+        let host = cx.hosts().iter().find(|host| host.id.as_str() == id)?;
+        let local = cx.app.engine.find_host(&|record| record.id == this.id)?;
+        let remote = cx.app.engine.find_host(&|record| record.id == host.id)?;
+        Some(Self { cx, host, local, remote })
     }
 
     fn finding(&self, code: FindingCode, message: &str) -> Finding {
@@ -92,7 +92,7 @@ impl<'a> Path<'a> {
     /// Returns the problems of the path. Fails if the other daemon does not take part.
     fn test(&self) -> Result<Vec<Finding>, String> {
         let Self { local, remote, .. } = self;
-        let engine = &self.round.app.engine;
+        let engine = &self.cx.app.engine;
         let ports = engine.vxlan_ports();
         let tunnel = engine.encryption().probe(&remote.id, WIREGUARD_TIMEOUT);
 
@@ -129,7 +129,7 @@ impl<'a> Path<'a> {
     }
 
     fn is_open(&self, port: u16) -> Result<bool, String> {
-        let query = |request| peer::query(self.round, self.host, request);
+        let query = |request| peer::query(self.cx, self.host, request);
         let session = Session::start(self.local.vtep, SocketAddr::new(self.remote.vtep, port), &query)?;
         Ok(session.largest_arrival(SMALL_PROBE_BYTES, Fragmentation::Forbidden)?.is_some())
     }
@@ -137,8 +137,8 @@ impl<'a> Path<'a> {
     /// Measures the path MTU to `port`, and then sends data through a real tunnel.
     fn test_vxlan(&self, port: u16) -> Result<Vec<Finding>, String> {
         let Self { local, remote, .. } = self;
-        let engine = &self.round.app.engine;
-        let query = |request| peer::query(self.round, self.host, request);
+        let engine = &self.cx.app.engine;
+        let query = |request| peer::query(self.cx, self.host, request);
         let session = Session::start(local.vtep, SocketAddr::new(remote.vtep, port), &query)?;
 
         // A small path MTU is no fault once every overlay fits it.

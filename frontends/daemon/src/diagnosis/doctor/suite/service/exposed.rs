@@ -65,7 +65,7 @@ impl Program {
             return Some(Self { listeners, is_alone: false, age: Duration::MAX });
         }
 
-        let service = container.round.exposed()?.representative(&target.service)?;
+        let service = container.cx.exposed()?.representative(&target.service)?;
         let namespace = Namespace::open(Path::new(&format!("/proc/{}/ns/net", service.pid?)), None).ok()?;
         Some(Self {
             listeners: liveness::tcp_listeners(&namespace).ok()?,
@@ -78,17 +78,17 @@ impl Program {
 /// Has `explain` find out whether a firewall or a policy stops the LAN's connections to `socket`. Either may be meant
 /// to, because the router is only one of the clients.
 pub(super) fn diagnose(container: &Container<'_>, socket: SocketAddr, url: &str) -> Option<Outcome> {
-    let round = container.round;
+    let cx = container.cx;
     // A diagnosis traces firewalls, so it runs only on request.
-    if round.is_background() {
-        let earlier = round.diagnosis().faults_of(container.test, container.endpoint.id.as_str()).pop();
+    if cx.is_background() {
+        let earlier = cx.diagnosis().faults_of(container.test, container.endpoint.id.as_str()).pop();
         return Some(earlier.map_or(Outcome::NotApplicable, |fault| {
             if fault.finding.code.is_warning() { Outcome::Warning(fault) } else { Outcome::Confirmed(fault) }
         }));
     }
 
     let request = Request { destination: format!("http://{socket}"), ..Request::default() };
-    let step = confirm::failed_step(crate::diagnosis::explain::run(round.app, &request, confirm::TIME_LIMIT).ok()?)?;
+    let step = confirm::failed_step(crate::diagnosis::explain::run(cx.app, &request, confirm::TIME_LIMIT).ok()?)?;
     let code = match step.cause? {
         Cause::PolicyDrop => return Some(Outcome::Skipped(FORBIDDEN.into())),
         Cause::FirewallDrop if step.place.container.is_none() => FindingCode::ExposeBlocked,

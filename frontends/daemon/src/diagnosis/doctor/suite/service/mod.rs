@@ -19,7 +19,7 @@ use probe::path::liveness;
 use self::ports::{Closed, Mapping, WEB_PORTS};
 use super::{Test, gateway};
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN};
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, Sender};
 
 /// The time for which a new container that does not listen yet is only a warning.
@@ -31,8 +31,8 @@ const ATTEMPTS: usize = 2;
 
 pub(super) const TEST: Test = Test { subjects: super::endpoints, ..Test::of_containers("service", run) };
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::ServiceUnreachable, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::ServiceUnreachable, id) else {
         return Outcome::NotApplicable;
     };
     let Container { network, endpoint, .. } = container;
@@ -46,7 +46,7 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
     };
 
     // An application logs each request, so none is sent in the background.
-    if !round.is_background()
+    if !cx.is_background()
         && matches!(outcome, Outcome::Passed | Outcome::Skipped(_))
         && let Some(scheme) =
             endpoint.web_port.map(|web| web.scheme).or(endpoint.exposed.is_none().then_some(Scheme::Http))
@@ -170,7 +170,7 @@ fn report_closed(
     };
     if may_be_starting && age < STARTUP_TIME {
         // A container in a crash loop is always young. The test of the containers reports it.
-        if container.round.listing().iter().flatten().any(|listed| listed.name() == name && listed.is_restarting()) {
+        if container.cx.listing().iter().flatten().any(|listed| listed.name() == name && listed.is_restarting()) {
             return Outcome::NotApplicable;
         }
         let message = format!("the container may still be starting, but {url} does not open yet, because {cause}");

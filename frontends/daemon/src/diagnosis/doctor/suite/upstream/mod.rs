@@ -18,7 +18,7 @@ use probe::path::liveness::DnsStatus;
 use super::Test;
 use crate::diagnosis::doctor::confirm::{Failure, Probe};
 use crate::diagnosis::doctor::container::Container;
-use crate::diagnosis::doctor::round::Round;
+use crate::diagnosis::doctor::context::RunContext;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, Sender, WAIT};
 
 /// The number of servers that the C library uses (resolv.conf(5)).
@@ -39,8 +39,8 @@ struct Upstream<'a> {
     status: DnsStatus,
 }
 
-fn run(round: &Round<'_>, id: &str) -> Outcome {
-    let Some(container) = Container::open(round, TEST.name, FindingCode::DnsUpstreamUnreachable, id) else {
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::DnsUpstreamUnreachable, id) else {
         return Outcome::NotApplicable;
     };
     if container.network.internal {
@@ -59,12 +59,12 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 
     // In an outage, each probe takes seconds, and containers that use the same servers would only repeat the warning.
     let group = format!("{} {:?} {:?}", container.network.name, resolver.servers, resolver.forwarders);
-    if round.has_concluded(TEST.name, &group) {
+    if cx.has_concluded(TEST.name, &group) {
         return Outcome::NotApplicable;
     }
     let outcome = probe(&container, &resolver);
     if matches!(&outcome, Outcome::Warning(warning) if warning.finding.object == Subject::Dns) {
-        round.conclude(TEST.name, &group);
+        cx.conclude(TEST.name, &group);
     }
     outcome
 }
@@ -84,8 +84,8 @@ fn unroutable_choice(container: &Container<'_>, resolver: &ResolverConfig) -> Op
 }
 
 /// Describes the silence of `server` if that is the address of a stopped container.
-pub(super) fn stopped_server(round: &Round<'_>, server: IpAddr) -> Option<String> {
-    let mut kept = round.networks().iter().flat_map(|network| &network.kept_addresses);
+pub(super) fn stopped_server(cx: &RunContext<'_>, server: IpAddr) -> Option<String> {
+    let mut kept = cx.networks().iter().flat_map(|network| &network.kept_addresses);
     let name = kept.find(|kept| kept.address == server && kept.reason == KeptFor::Stopped)?.name.as_ref()?;
     Some(format!("upstream DNS server {server} is container {name}, which is not running; hint: start {name}"))
 }
@@ -124,7 +124,7 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
         return public::try_name(container, &servers, &upstream, status);
     }
 
-    if let Some(message) = stopped_server(container.round, upstream.server) {
+    if let Some(message) = stopped_server(container.cx, upstream.server) {
         return Outcome::Confirmed(Fault::of(
             Culprit::Machine(upstream.server),
             container.finding(container.code, &message),

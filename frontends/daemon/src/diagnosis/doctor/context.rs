@@ -42,8 +42,8 @@ impl Scope {
     }
 }
 
-/// One run of one or more tests.
-pub(super) struct Round<'a> {
+/// The state that the tests of one run share.
+pub(super) struct RunContext<'a> {
     pub(super) app: &'a App,
     pub(super) scope: Scope,
     pub(super) started: Instant,
@@ -51,7 +51,7 @@ pub(super) struct Round<'a> {
     inventory: OnceLock<Option<Inventory>>,
     local_networks: OnceLock<Vec<NetworkView>>,
     listing: OnceLock<Result<Vec<Listed>, Silence>>,
-    exposed: OnceLock<Option<expose::Situation>>,
+    exposed: OnceLock<Option<expose::HostSnapshot>>,
     /// The test of each diagnosis that is running.
     diagnoses: Mutex<Vec<&'static str>>,
     diagnosed: Condvar,
@@ -62,7 +62,7 @@ pub(super) struct Round<'a> {
     pub(super) coverage: Arc<Mutex<Coverage>>,
 }
 
-impl<'a> Round<'a> {
+impl<'a> RunContext<'a> {
     pub(super) fn new(app: &'a App, scope: Scope) -> Self {
         Self {
             app,
@@ -127,15 +127,15 @@ impl<'a> Round<'a> {
     }
 
     /// Returns what is known about the exposed services, if there are any.
-    pub(super) fn exposed(&self) -> Option<&expose::Situation> {
-        self.exposed.get_or_init(|| self.app.exposer.as_ref()?.known_situation()).as_ref()
+    pub(super) fn exposed(&self) -> Option<&expose::HostSnapshot> {
+        self.exposed.get_or_init(|| self.app.exposer.as_ref()?.known_snapshot()).as_ref()
     }
 
     pub(super) fn time_left(&self) -> Duration {
         self.scope.time_limit().saturating_sub(self.started.elapsed())
     }
 
-    /// Waits until `test` has finished, or the round ends.
+    /// Waits until `test` has finished, or the run ends.
     pub(super) fn wait_for(&self, test: &str) {
         let is_running = |coverage: &mut Coverage| coverage.unfinished.contains(test);
         self.finished.wait_while_for(&mut self.coverage.lock(), is_running, self.time_left());
@@ -146,7 +146,7 @@ impl<'a> Round<'a> {
         self.finished.notify_all();
     }
 
-    /// Calls `diagnose` when it is the turn of `test`. Returns `None` if the round ends first.
+    /// Calls `diagnose` when it is the turn of `test`. Returns `None` if the run ends first.
     pub(super) fn in_turn<T>(&self, test: &'static str, diagnose: impl FnOnce() -> T) -> Option<T> {
         let is_full = |running: &mut Vec<&str>| {
             running.len() >= MAX_DIAGNOSES

@@ -7,11 +7,11 @@ use std::ops::Range;
 
 use model::{HostId, MacAddr};
 
+use crate::capture::Interface;
 use crate::containers::unknown::UnknownRuntime;
 use crate::inventory::{Inventory, Site};
 use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
-use crate::round::Interface;
 use crate::runtime::Silence;
 use crate::url::Url;
 use crate::{Place, Protocol, Step};
@@ -19,7 +19,8 @@ use crate::{Place, Protocol, Step};
 /// The source ports of probes: Linux's ephemeral range, within which egress NAT preserves a port.
 const MARKS: Range<u16> = 32_768..61_000;
 
-pub(crate) struct Case<'a> {
+/// The state that all steps of one request share, and their means of querying the hosts.
+pub(crate) struct RequestContext<'a> {
     pub(crate) inventory: &'a Inventory,
     pub(crate) observer: &'a dyn Observer,
     /// The destination, if the request has it as a URL.
@@ -36,7 +37,7 @@ pub(crate) struct Case<'a> {
     remembered: RefCell<Vec<(Site, Action, Option<Answer>)>>,
 }
 
-impl<'a> Case<'a> {
+impl<'a> RequestContext<'a> {
     pub(crate) fn new(inventory: &'a Inventory, observer: &'a dyn Observer) -> Self {
         Self {
             inventory,

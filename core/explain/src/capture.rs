@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use model::{HostId, MacAddr};
 
-use crate::case::Case;
+use crate::context::RequestContext;
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Link, Sighting, Space, State, Traced};
 use crate::query::{Answer, Query};
 
-pub(crate) struct Round {
+/// The flow of one probe, and the packets and state that each watched namespace reported for it.
+pub(crate) struct ProbeCapture {
     pub(crate) flow: Flow,
     pub(crate) states: BTreeMap<Site, State>,
 }
@@ -32,44 +33,44 @@ pub(crate) struct Hop<'a> {
     pub(crate) order: usize,
 }
 
-impl Round {
+impl ProbeCapture {
     /// Watches `sites` while `send` runs.
     pub(crate) fn run<T>(
-        case: &Case<'_>,
+        cx: &RequestContext<'_>,
         sites: &BTreeSet<Site>,
         flow: Flow,
         traced: &[Traced],
         send: impl FnOnce() -> T,
     ) -> (Self, T) {
-        Self::watch(case, sites, flow, traced, None, send)
+        Self::watch(cx, sites, flow, traced, None, send)
     }
 
     /// Reads the state of `sites` for a flow to a broadcast or multicast address, without sending anything.
-    pub(crate) fn inspect(case: &Case<'_>, sites: &BTreeSet<Site>, flow: Flow) -> Self {
-        Self::watch(case, sites, flow, &[], Some(flow.destination.ip()), || ()).0
+    pub(crate) fn inspect(cx: &RequestContext<'_>, sites: &BTreeSet<Site>, flow: Flow) -> Self {
+        Self::watch(cx, sites, flow, &[], Some(flow.destination.ip()), || ()).0
     }
 
     fn watch<T>(
-        case: &Case<'_>,
+        cx: &RequestContext<'_>,
         sites: &BTreeSet<Site>,
         flow: Flow,
         traced: &[Traced],
         group: Option<IpAddr>,
         send: impl FnOnce() -> T,
     ) -> (Self, T) {
-        let id = case.observer.random();
+        let id = cx.observer.random();
         let hosts: BTreeSet<_> = sites.iter().map(|site| &site.host).collect();
         for host in &hosts {
             let spaces = sites.iter().filter(|site| site.host == **host).map(|site| site.space.clone()).collect();
             let Flow { protocol, mark, .. } = flow;
-            ask(case, host, &Query::Watch { id, spaces, protocol, mark, traced: traced.to_vec(), group });
+            ask(cx, host, &Query::Watch { id, spaces, protocol, mark, traced: traced.to_vec(), group });
         }
 
         let result = send();
 
         let mut states = BTreeMap::new();
         for host in hosts {
-            let Some(Answer::States(found)) = ask(case, host, &Query::Collect(id)) else { continue };
+            let Some(Answer::States(found)) = ask(cx, host, &Query::Collect(id)) else { continue };
             for (space, state) in found {
                 states.insert(Site { host: host.clone(), space }, sanitized(state));
             }
@@ -132,10 +133,10 @@ impl Round {
 }
 
 /// Runs a query on `host`, and gives up on the host if the query fails there.
-fn ask(case: &Case<'_>, host: &HostId, query: &Query) -> Option<Answer> {
-    match case.ask(host, query)? {
+fn ask(cx: &RequestContext<'_>, host: &HostId, query: &Query) -> Option<Answer> {
+    match cx.ask(host, query)? {
         Answer::Failed(reason) => {
-            case.give_up(host, reason);
+            cx.give_up(host, reason);
             None
         }
         answer => Some(answer),
