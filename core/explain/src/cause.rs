@@ -73,7 +73,7 @@ pub enum Cause {
     SwitchDropsMac,
     /// The LAN delivers frames to other MAC addresses on the port, but not to the container's.
     MacConflict,
-    /// None of the devices that were asked answers in the VLAN, as when the switch does not carry it.
+    /// None of the probed devices answers in the VLAN, as when the switch does not carry it.
     VlanBlocked,
     /// The forwarding database has no entry for the destination's MAC address.
     FdbMissing,

@@ -1,7 +1,8 @@
 //! Compares the planned services with the existing endpoints.
 //!
-//! An endpoint belongs to a service, so it stays while its container is stopped or replaced. Only the user's word
-//! releases its lease. After any other detach, the ledger keeps the lease like that of a stopped container.
+//! An endpoint belongs to a service, so it stays while its container is stopped or replaced. Its lease is released only
+//! if the user stops exposing the service. After any other detach, the ledger keeps the lease like that of a stopped
+//! container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,12 +13,13 @@ use crate::{Choices, Decision, Lan, Service, Skip, Target, named_ports};
 
 /// How long an address waits for a service that is being updated, as with `down`, `pull` and `up`.
 const UPDATE_TIME: Duration = Duration::from_secs(15 * 60);
-/// How long it waits for a removed container that has no project and was not named, which is often a finished job.
+/// How long an address waits for a removed container that has no Compose project, and that the user did not choose by
+/// name. Such a container is often a finished job.
 const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// How long the sockets of a container can still appear in [`Lan::listeners`] after it has stopped.
 const CLOSING_TIME: Duration = Duration::from_secs(5);
 
-/// Everything on which the endpoints depend.
+/// The choices, containers and exposed endpoints of one host at one moment, which [`changes()`] compares.
 #[derive(Debug, Clone)]
 pub struct HostSnapshot {
     /// The user's choices.
@@ -36,14 +38,14 @@ pub struct HostSnapshot {
     pub idle: BTreeMap<EndpointId, Duration>,
 }
 
-/// What the endpoint of one service needs.
+/// The change that the endpoint of one service needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// It is missing.
     Attach(Target),
     /// It has another container, or other names or ports.
     Update(EndpointId, Target),
-    /// It must go for now, and its lease is kept.
+    /// It must be removed for now, but its lease is kept.
     Detach(EndpointId),
     /// The user no longer wants it, so its lease is released too.
     Release(EndpointId, Target),
@@ -72,7 +74,8 @@ pub fn changes(snapshot: &HostSnapshot) -> BTreeMap<String, Change> {
 
     for target in wanted {
         let key = target.exposed.service.clone();
-        // A namesake has the lease that this container is about to inherit.
+        // Leases follow container names. If this container, or an earlier one with its name, still has an endpoint
+        // under another key, attaching now would take a second lease. Wait until that endpoint is updated or detached.
         let exists = existing.iter().any(|it| {
             it.exposed.service == key || is_same_container(it, &target) || has_same_container_name(it, &target)
         });
@@ -162,7 +165,8 @@ impl HostSnapshot {
                 return None;
             }
             Some(_) if !is_long_lived && idle >= UPDATE_TIME => return None,
-            // Compose gives a replacement a temporary name until it starts.
+            // Compose gives a replacement container a temporary name until it starts. The lease must not follow that
+            // name, so keep the current container in the record.
             Some(service) if service.decision == Decision::Expose => {
                 Target { container: current.container.clone(), ..Target::of_service(service) }
             }
@@ -174,7 +178,8 @@ impl HostSnapshot {
         Some(target)
     }
 
-    /// Returns whether something that runs needs a name of `current`.
+    /// Returns whether a running container or a named port needs one of the names of the idle endpoint `current`, or
+    /// its lease.
     fn has_successor(&self, current: &Target, wanted: &[Target]) -> bool {
         let is_wanted = |name: &Name| {
             self.lan.names.contains(name.as_str()) || wanted.iter().any(|other| other.aliases.contains(name))
@@ -183,12 +188,16 @@ impl HostSnapshot {
             || wanted.iter().any(|other| has_same_container_name(other, current) || is_same_container(other, current))
     }
 
-    /// Returns whether something else has the host's port of the service `key`, which has not run for the time `idle`.
+    /// Returns whether another container or program now uses the host port of `forward`.
+    ///
+    /// The service `key` has been stopped for the time `idle`, which has freed its port. If the forward stayed, its URL
+    /// would open whatever has bound that port since.
     fn is_host_port_reused(&self, forward: &Forward, key: &str, idle: Duration) -> bool {
         let ports = forward.on_host();
         let owner = self.choices.sidecars.get(key).map(|share| &share.owner);
         for other in self.services.iter().filter(|it| it.pid.is_some() && it.container.key() != key) {
-            // The container whose network it shares keeps publishing its ports.
+            // If the service is behind a VPN container, that `owner` keeps publishing the service's port while it is
+            // stopped. That is no reuse, so only the owner's own share of the ports counts.
             let configured = other.container.published.iter().filter(|_| Some(&other.container.name) != owner);
             let is_shared = other.behind.is_some() || Some(&other.container.name) == owner;
             let mut all = configured.chain(other.published.iter().filter(|_| is_shared));

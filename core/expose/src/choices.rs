@@ -26,19 +26,22 @@ pub struct Choices {
     pub chosen: BTreeMap<String, UrlSettings>,
     /// The exceptions to `all` and to the chosen projects. A container without a project is also listed by its ID.
     pub excluded: BTreeSet<String>,
-    /// The web ports that the user had named for the `excluded` services. No other service gets them.
+    /// The ports that `--port` had named for the `excluded` services. In a shared namespace, such a port could
+    /// otherwise be attributed to another container, whose URL would then open the excluded service.
     pub excluded_ports: BTreeMap<String, u16>,
     /// The ports of the host that the user has named, by name.
     pub ports: BTreeMap<String, WebPort>,
-    /// The names among `ports` that are closed, each with the container that was left out and had that port.
+    /// The names among `ports` that forward nothing, each with the container that the user has left out and that was
+    /// last seen on that port. The name would otherwise expose that container.
     pub refused_ports: BTreeMap<String, String>,
     /// The latest container of each service that has had an address. Its lease is kept under that name.
     pub containers: BTreeMap<String, String>,
-    /// Whether the DHCP server seemed to have no address left. No service gets its first one until the next request.
+    /// Whether the DHCP server seemed to have no address left. Until the user exposes something again, only services
+    /// that have had an address may request one.
     pub is_pool_full: bool,
     /// The name that each service got when it was first exposed. Bookmarks depend on it.
     pub names: BTreeMap<String, String>,
-    /// What the LAN has said about each service's names.
+    /// The names that each service has won or lost in multicast DNS.
     pub history: BTreeMap<String, NameHistory>,
     /// The ports of the services that share another container's network. They stay theirs during an update.
     pub sidecars: BTreeMap<String, SidecarPorts>,
@@ -102,7 +105,7 @@ impl Choices {
         !self.is_pool_full || self.containers.contains_key(key)
     }
 
-    /// Returns whether the user has withdrawn the service `key`, as far as that shows without its container.
+    /// Returns whether the user has withdrawn the service `key`, judging by the key alone, because it has no container.
     pub(crate) fn is_undone(&self, key: &str) -> bool {
         if let Some(name) = key.strip_prefix(':') {
             return !self.ports.contains_key(name);
@@ -144,7 +147,7 @@ impl Choices {
         if self.all { Selection::Included } else { Selection::None }
     }
 
-    /// Returns the corrections for `container`. Flags override labels.
+    /// Returns the name, port and scheme that the user has set for `container`. Flags override labels.
     ///
     /// # Errors
     /// Fails if a label is invalid, and no flag replaces it.
@@ -152,7 +155,7 @@ impl Choices {
         let flags = self.chosen.get(&container.key()).cloned().unwrap_or_default();
         match UrlSettings::of_labels(&container.labels) {
             Ok(labels) => Ok(flags.or(labels)),
-            // Correcting a label would take a restart.
+            // A label can be corrected only by recreating the container, so let flags override an invalid one.
             Err(_) if flags != UrlSettings::default() => Ok(flags),
             Err(error) => Err(error),
         }

@@ -16,7 +16,7 @@ pub struct GivenUrl {
     pub name: String,
     /// The container's port to which the URL leads. A service without one has only a name.
     pub web: Option<WebPort>,
-    /// What its labels asked for at the time, which flags may have overridden.
+    /// The settings in its labels when the URL was recorded, which flags may have overridden.
     pub labels: UrlSettings,
     /// The name of its image, without the registry, the tag and the project.
     pub program: String,
@@ -48,7 +48,8 @@ impl GivenUrl {
 }
 
 impl Choices {
-    /// Records the URLs that the running `services` have on the LAN, unless that would hide a loss.
+    /// Records the URLs that the running `services` have on the LAN. If one has lost its URL, the old record is kept,
+    /// because `check` could not report the loss without it.
     pub(crate) fn remember_urls(&mut self, services: &[Service], lan: &Lan) {
         for service in services.iter().filter(|service| service.pid.is_some()) {
             let key = service.container.key();
@@ -108,10 +109,12 @@ impl Choices {
             .min_by_key(|service| (service.decision != Decision::Expose, &service.container.name))
     }
 
-    /// Returns whether `service` seems to be the one that was `given` a URL as `key`, and has not run as that since.
+    /// Returns whether `service` seems to be the service `key` under a new name. `key` was `given` a URL, but has no
+    /// running container.
     ///
-    /// This is only enough for a warning. Two installations of one application differ in their ports of the host or, on
-    /// the network itself, have been seen to compete for the name.
+    /// A second installation of the same application has the same image too. It is recognized by its different host
+    /// ports or, if it is attached to the LAN network directly, by having competed for the name. This is a guess, so it
+    /// only leads to a warning, and never moves the URL.
     fn is_renamed(&self, key: &str, given: &GivenUrl, service: &Service, lan: &Lan) -> bool {
         let container = &service.container;
         if service.pid.is_none() || program_of(container) != given.program || !self.holds(key, &given.name) {
@@ -128,7 +131,8 @@ impl Choices {
 
         let is_related = match (old, new) {
             (Some((old_project, _)), Some((new_project, _))) => has_same_service || old_project == new_project,
-            // Each `docker run` without a name gets another one, so only `docker rename` counts.
+            // Unrelated runs of one image also differ only in their generated names. Require the same container ID, as
+            // after `docker rename`.
             (None, None) => self.identities.get(key).is_some_and(|known| known.id == container.id),
             _ => true,
         };
@@ -147,7 +151,8 @@ impl Choices {
         }
 
         let settings = self.settings_of(&service.container).unwrap_or_default();
-        // A name is recorded before it is probed, so another machine may turn out to have had it all along.
+        // A name is recorded before it is probed, so another machine may turn out to have had it all along. That URL
+        // never worked, so replacing it is not a loss.
         let was_its_own = !self.has_name_conflict(&service.container.key(), &given.name);
         if was_its_own && !service.names.contains(&given.name) && settings.name.as_ref() != service.names.first() {
             return true;
@@ -179,8 +184,10 @@ impl Choices {
     }
 }
 
-/// Returns whether the user has withdrawn `service`, or it only stood in for an application behind it. A VPN container
-/// or a pod has the URL of a published port until that application starts.
+/// Returns whether `service` no longer needs the URL that it was `given`, so that its absence is not a loss.
+///
+/// Either the user has left the service out, or it was a placeholder: a VPN container or a pod has the URL for a
+/// published port only until the application behind it starts.
 fn is_given_up(given: &GivenUrl, service: &Service, services: &[Service]) -> bool {
     let container = &service.container;
     let has_sidecars = services.iter().any(|other| other.behind.as_ref() == Some(&container.name));

@@ -1,6 +1,7 @@
 //! Remembers which names each service has had, and which belonged to others on the LAN when it first asked for them.
 //!
-//! A service that kept asking for another's name would get it as soon as its owner restarts.
+//! If another machine has a name and a service kept requesting it, the service would win it during that machine's next
+//! reboot, and bookmarks would open the wrong page. A service therefore stops requesting such a name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,16 +13,16 @@ use serde::{Deserialize, Serialize};
 use crate::names::hostname;
 use crate::{Choices, Lan, Target};
 
-/// The room that a longer name leaves for the host's name, in bytes.
+/// The maximum length of the host's part in `NAME-HOST`, in bytes.
 const HOST_BYTES: usize = 20;
 
-/// What the LAN has said about the names of one service, which lack `.local`.
+/// The names that one service has won or lost in multicast DNS, without `.local`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NameHistory {
     /// The names that it got, and keeps whatever else claims them later.
     pub held: BTreeSet<String>,
-    /// The names that another had first, each with its address.
+    /// The names that another machine had first, each with that machine's address.
     pub taken: BTreeMap<String, IpAddr>,
     /// The containers on the network itself that have asked for a held name, each as [`model::mdns::MdnsName::owner`].
     pub rivals: BTreeSet<String>,
@@ -33,6 +34,7 @@ impl Choices {
         self.history.get(key).is_some_and(|history| history.held.contains(name))
     }
 
+    /// Returns whether another machine already had `name` when the service `key` requested it.
     pub(crate) fn has_name_conflict(&self, key: &str, name: &str) -> bool {
         self.history.get(key).is_some_and(|history| history.taken.contains_key(name))
     }
@@ -44,7 +46,8 @@ impl Choices {
         }
     }
 
-    /// Records the responder's `status` of the endpoint of `target`. Its conflicts must be with other machines.
+    /// Records the responder's `status` of the endpoint of `target`. Each conflict is recorded permanently, so the
+    /// caller must pass only those with other machines.
     pub fn remember_status(&mut self, target: &Target, status: &MdnsStatus) {
         if self.has_moved(target) {
             return;

@@ -21,7 +21,8 @@ pub struct Listener {
     pub port: u16,
     /// The ID of the container on the host's network that has it.
     pub container: Option<String>,
-    /// Whether it has only just appeared, so that it may be that of a container that is starting.
+    /// Whether it has only just appeared. A starting container binds its ports before its runtime lists it as running,
+    /// so a new socket does not prove that another program has taken a stopped service's port.
     pub is_new: bool,
 }
 
@@ -34,7 +35,7 @@ pub struct NamedPort {
     pub refused_by: Option<String>,
 }
 
-/// Returns the identity of the port with `name`. No container's name has a colon.
+/// Returns the service key of the port called `name`. It cannot collide with a container's key, which has no colon.
 pub(crate) fn key(name: &str) -> String {
     format!(":{name}")
 }
@@ -57,7 +58,7 @@ fn configured(container: &Container, choices: &Choices) -> Vec<PublishedPorts> {
 }
 
 /// Returns the ports of a `container` on the host's network. An image can declare any port, such as that of the host's
-/// SSH server, so those that something else has do not count.
+/// SSH server, which its URL would then open. Ports that another program or container uses are therefore omitted.
 pub(crate) fn of_container(
     container: &Container,
     all: &[Container],
@@ -113,8 +114,11 @@ impl Choices {
     }
 }
 
-/// Returns the container that keeps the port `name` closed. Its absence proves nothing, because it may be restarting,
-/// or its runtime may be slow. Only another service on that port does.
+/// Returns the container that was left out, and because of which the named port `name` must forward nothing.
+///
+/// That container can be missing from `services` because it is restarting or its runtime is slow. If the port reopened
+/// then, it would expose the container on its return. The recorded refusal therefore applies until a permitted service
+/// runs on that port.
 fn current_or_recorded_refusal(
     name: &str,
     web: WebPort,

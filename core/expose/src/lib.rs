@@ -1,9 +1,9 @@
 //! The rule behind `trunkline expose`, which turns a runtime's containers into desired endpoints on the LAN.
 //!
 //! [`plan()`] takes the [`Container`]s and the user's [`Choices`], and returns a [`Service`] for each container. It
-//! guesses the web port (`ports`) and the name (`names`) from the configuration alone, and never probes.
-//! [`changes()`] compares the result with the existing endpoints, and [`lost_urls`] with the URLs that were given out.
-//! See `design/expose.md`.
+//! guesses the web port (`ports`) and the name (`names`) from the configuration alone, and never probes. [`changes()`]
+//! compares the result with the existing endpoints, and [`lost_urls`] with the URLs that services had before. See
+//! `design/expose.md`.
 //!
 //! # Example
 //!

@@ -68,7 +68,8 @@ fn fix(loss: &Loss<'_>, services: &[Service], choices: &Choices, lan: &Lan) -> S
         _ => {}
     }
 
-    // A flag or a label can still name the old port after the page has moved to another.
+    // If an update has moved the page to another port, no command can restore the old one, although a flag or a label
+    // may still name it. Try the old port first, and then the likeliest new one.
     let guess = ports::guess(&service.published, &[&service.container]);
     let moved = guess.filter(|new| given.web.is_some_and(|old| old.scheme == new.scheme));
     for web in [given.web].into_iter().chain(moved.map(Some)) {

@@ -38,8 +38,8 @@ impl Choices {
             }
         }
 
-        // A choice about the old project as a whole does not cover the new one, and an earlier `--undo` of the new
-        // project was not about this service.
+        // The service may have been exposed only because its old project was chosen, or its new project may have been
+        // excluded before it moved there. Either would cost it its URL, so choose it individually.
         for container in moved {
             let key = container.key();
             let selection = self.selection(container, Group::of(container, containers).owner);
@@ -98,7 +98,8 @@ impl Choices {
         }
     }
 
-    /// Returns whether the recorded container of a service still exists beside `container`, as that of a replica does.
+    /// Returns whether the service of `container` is recorded with another container that still exists, such as a
+    /// replica.
     fn has_other_container(&self, container: &Container, services: &[Service]) -> bool {
         let Some(known) = self.identities.get(&container.key()) else { return false };
         let is_recorded = |other: &Container| other.runtime == known.runtime && other.name == known.name;

@@ -39,7 +39,7 @@ fn precedence(service: &Service) -> (bool, bool) {
     (service.decision != Decision::Expose, service.pid.is_none())
 }
 
-/// The names that have been given out so far.
+/// The names that have been assigned so far, and the inputs for assigning the rest.
 struct NameAssignments<'a> {
     /// The name of each service, by its key. Replicas share both.
     names: BTreeMap<String, String>,
@@ -49,7 +49,7 @@ struct NameAssignments<'a> {
 }
 
 impl NameAssignments<'_> {
-    /// Gives out the names that flags set, and those of the services that have had one.
+    /// Assigns the names that flags set, and then those that services had before, so that no new service can take them.
     fn restore(&mut self) {
         let Self { eligible, choices, .. } = *self;
         for name in choices.ports.keys() {
@@ -116,7 +116,8 @@ impl NameAssignments<'_> {
         if is_owned || choices.reserves(&name, container) || lan.names.contains(&name) { None } else { Some(name) }
     }
 
-    /// Gives the service `key` a free `name`, unless it has one. Returns whether it has one now.
+    /// Assigns `name` to the service `key`, if the name is free and the service has none yet. Returns whether the
+    /// service now has any name.
     fn claim(&mut self, key: &str, name: &str) -> bool {
         let name = self.choices.available_name(key, name, self.lan);
         if self.is_free(&name) {
@@ -183,7 +184,8 @@ fn guesses(container: &Container, all: &[&Service]) -> Vec<String> {
     names
 }
 
-/// Ranks a service that can stand for its whole project. The least one does.
+/// Ranks a candidate for the main service of its project, which is named after the application. The lowest rank wins.
+/// Returns `None` if the service's name suggests a separate application.
 fn main_rank(container: &Container) -> Option<usize> {
     let (project, service) = container.service()?;
     if is_named_after_project(container) {

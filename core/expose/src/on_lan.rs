@@ -1,4 +1,4 @@
-//! Applies the URLs that were given out to the containers that their runtimes attach to the network itself.
+//! Preserves URLs when a runtime attaches containers to the LAN network itself, as with `networks: [lan]`.
 //!
 //! A service that moves there from `trunkline expose` keeps its names and its web port, and no other container there
 //! gets those names.
@@ -11,7 +11,7 @@ use crate::{Choices, Decision, Lan, Service, ports};
 
 impl Choices {
     /// Returns the names that a local `endpoint` asks for. A service that has moved from `expose` to the network itself
-    /// keeps those that it was given, and still leaves the taken ones alone.
+    /// keeps those that it was given, and still does not request those that another machine had first.
     pub fn names_of(&self, endpoint: &Endpoint) -> Vec<MdnsName> {
         let mut names = mdns::names(endpoint);
         let Some(owner) = names.last().map(|name| name.owner.clone()) else { return names };
@@ -33,7 +33,8 @@ impl Choices {
         names
     }
 
-    /// Returns the key of the service for whose sake a local `endpoint` must not ask for `name`.
+    /// Returns the key of the service that holds `name`, if the local `endpoint` has competed for that name before and
+    /// must therefore not request it.
     pub fn withholder(&self, endpoint: &Endpoint, name: &MdnsName) -> Option<&str> {
         let (key, history) = self.history.iter().find(|(_, history)| history.held.contains(&name.label))?;
         let is_rival = history.rivals.contains(&name.owner) && self.former_key(endpoint).as_ref() != Some(key);
@@ -65,8 +66,8 @@ impl Choices {
 
     /// Returns the web port that the container of a local `endpoint` had while it was exposed.
     ///
-    /// Returns `None` if a newer label names another port, or if the container needs the URL's port for something
-    /// else, or now keeps its page from the LAN.
+    /// Returns `None` if a newer label names another port, if the container uses port 80 or 443 for something else, or
+    /// if it now publishes its web port only outside the LAN, such as on 127.0.0.1.
     pub fn web_port_of(&self, endpoint: &Endpoint) -> Option<WebPort> {
         let given = self.urls.get(&self.former_key(endpoint)?)?;
         let former = given.web?;
@@ -90,8 +91,8 @@ impl Choices {
         if is_private || is_mapped_elsewhere || hides_proxy { None } else { Some(web) }
     }
 
-    /// Returns the labels of `endpoint` that are newer than the URL that it was given. That URL already reflects the
-    /// others, and any flag that has overridden them.
+    /// Returns the labels of `endpoint` that have changed since its URL was recorded. An unchanged label may have been
+    /// overridden by a flag, so applying it again could change the URL.
     fn edited_labels(&self, endpoint: &Endpoint) -> UrlSettings {
         let current = endpoint.url_labels();
         let Some(given) = self.former_key(endpoint).and_then(|key| self.urls.get(&key)) else { return current };

@@ -87,7 +87,7 @@ pub enum Skip {
     /// This port of the host is not its own.
     #[error("another program has port {0} of the host")]
     PortTaken(u16),
-    /// It has another name after each update.
+    /// It is a Swarm task, whose name changes with each update.
     #[error("it is a task of a Swarm service")]
     SwarmTask,
     /// Its runtime has attached it to this network.
@@ -162,7 +162,8 @@ pub fn plan(containers: &[Container], choices: &Choices, lan: &Lan) -> Vec<Servi
             _ => group.ports_of(container, choices, lan),
         };
         let selection = choices.selection(container, owner);
-        // The container that had its network was replaced, so it waits like a stopped one until it is replaced too.
+        // If a VPN container is recreated, its sidecars keep running in the old namespace, which no published port
+        // reaches. Treat such a sidecar as stopped, so that it keeps its URL until it is recreated too.
         let is_stranded = owner.id == container.id && matches!(container.namespace, Namespace::SharedWith(_));
 
         let decided = check_attachable(container, owner, choices, lan)
@@ -224,14 +225,16 @@ fn choose_port(
         Some(port) if is_on_host => Some(ports::find(published, port).ok_or(Skip::PortTaken(port))?),
         None if is_on_host && published.is_empty() => return Err(Skip::HostNetwork),
         None if is_on_host => ports::guess(published, &[container]),
-        // A container on another LAN network needs the label too, but publishes nothing on the host.
+        // A container that is attached to another LAN network can have `trunkline.port` without publishing anything.
+        // The next arm would report that label as a fault, so test for this first.
         _ if owner.published.is_empty() => return Err(Skip::NoPorts),
         Some(port) => Some(ports::find(published, port).ok_or_else(|| unpublished(port, published))?),
         None if owner.published.iter().all(|ports| !lan.reaches(ports)) => return Err(Skip::Private),
         None if published.is_empty() && owner.id == container.id => return Err(Skip::OnlySidecars),
         None if published.is_empty() => return Err(Skip::UnknownSidecar(owner.name.clone())),
         None => {
-            // A port that is published for a newcomer behind the same VPN container must not change the guess.
+            // When an application is added behind a VPN container, the newly published port could become the best guess
+            // for this one, and change the page at its URL. Prefer the port that the URL already leads to.
             let kept = sidecars::kept_port(container, choices).and_then(|port| ports::find(published, port));
             kept.or_else(|| ports::guess(published, &[container, owner]))
         }

@@ -13,7 +13,7 @@ const FIRST_USER_PORT: u16 = 1024;
 /// The system ports that web servers use, apart from 443.
 const SYSTEM_WEB_PORTS: [RangeInclusive<u16>; 3] = [80..=87, 631..=631, 943..=943];
 
-/// The size from which a range of ports is for peers, devices or media streams.
+/// The size from which a range of ports is assumed to serve peers, devices or media streams, and not a web page.
 const MIN_POOL_SIZE: u16 = 8;
 
 /// The TCP ports of well-known servers that have no page for a browser.
@@ -57,7 +57,8 @@ pub(crate) const PROXIES: [&str; 2] = ["nginx-proxy-manager", "traefik"];
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     scheme: Scheme,
-    /// A port that the host already serves as 80 or 443 keeps that number.
+    /// False if the host already publishes it as 80 or 443. Such a port is preferred, so that this number leads to the
+    /// same page on the host's address and on the exposed one.
     needs_new_mapping: bool,
     port: u16,
 }
@@ -121,7 +122,8 @@ fn is_something_else(port: u16, programs: &[&Container]) -> bool {
     if port < FIRST_USER_PORT {
         return !SYSTEM_WEB_PORTS.iter().any(|ports| ports.contains(&port));
     }
-    // An application behind a VPN container may well use a port that the latter has for itself.
+    // A VPN container's side port, such as Gluetun's 8000, can also be the web port of an application behind it. If the
+    // application's image declares the port, ignore the VPN container's entry in `SIDE_PORTS`.
     let is_declared = programs.first().is_some_and(|own| own.declared.contains(&(PortProtocol::Tcp, port)));
     let suspects = if is_declared { &programs[..1] } else { programs };
     let is_running = |name: &str| suspects.iter().any(|program| program.mentions(name));

@@ -18,9 +18,9 @@ pub enum Error {
     /// A target matches nothing, but resembles a name or another kind of argument.
     #[error("container, service or project {target} not found; hint: {hint}")]
     Mistyped {
-        /// What the user typed.
+        /// The argument as the user typed it.
         target: String,
-        /// What they probably meant.
+        /// A suggestion for what the user probably meant.
         hint: String,
     },
     /// A target or a flag cannot be used.
@@ -67,7 +67,8 @@ impl Choices {
                 }
             } else if request.undo {
                 next.remove(&key);
-                // Renaming such a container changes its key.
+                // The key of a container without a project is its name, so `--all` would expose it again after
+                // `docker rename`. Exclude its ID too.
                 next.excluded.extend(containers.iter().filter(|it| it.name == key).map(|it| it.id.clone()));
             } else {
                 next.add(&key, &flags, containers, lan)?;

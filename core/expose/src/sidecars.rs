@@ -16,12 +16,13 @@ pub(crate) struct Group<'a> {
     sidecars: Vec<&'a Container>,
 }
 
-/// The former sidecars of a group. Any of them can return before the daemon notices.
+/// The recorded sidecars of a group that have no container now. One can return before the daemon notices, and if its
+/// ports had been reassigned, its page would open under another container's URL.
 #[derive(Default)]
 struct Absent<'a> {
     /// The applications behind a VPN container that are being replaced.
     awaited: Vec<&'a SidecarPorts>,
-    /// Those that the user has left out.
+    /// The sidecars that the user has left out.
     refused: Vec<&'a SidecarPorts>,
 }
 
@@ -85,7 +86,8 @@ impl<'a> Group<'a> {
         let mut own = Vec::new();
         for single in open.iter().flat_map(|ports| ports.singles()) {
             let port = (single.protocol, single.endpoint);
-            // While an application is updated, its port must not pass to one that has been running beside it.
+            // An application has no container while it is updated. If its port passed to another sidecar, that one's
+            // URL could open the wrong page afterward. Skip such a port unless the user has named it.
             let is_awaited = any_has(&awaited, &single) && had_port(member, port, choices) == Some(false);
             if (any_has(&refused, &single) || is_awaited) && named.iter().all(|(claimed, _)| *claimed != port) {
                 continue;
@@ -97,7 +99,7 @@ impl<'a> Group<'a> {
                 None if self.owner.declared.contains(&port) && !is_gateway(self.owner) && !self.owner.net_admin => {
                     self.owner
                 }
-                // It may be the port of the container that was left out.
+                // No container claims this port, so it may belong to the one that was left out. Do not expose it.
                 None => continue,
             };
             if server.id == member.id {
@@ -122,7 +124,7 @@ impl<'a> Group<'a> {
         claims
     }
 
-    /// Ranks a claim that the user has not made.
+    /// Ranks a claim that comes from an image or an earlier URL, rather than from a flag or a label.
     fn precedence(&self, &(port, member): &Claim<'_>, choices: &Choices) -> Precedence {
         match self.port_of_url(member, choices) {
             _ if self.is_left_out(member, choices) => Precedence::LeftOut,
@@ -142,7 +144,8 @@ impl<'a> Group<'a> {
         if member.id != self.owner.id {
             return kept_port(member, choices);
         }
-        // The owner also has the ports of the applications that have yet to start, so only a declared one is its own.
+        // Until an application starts, its port is attributed to the owner, whose URL may then lead there. The
+        // application must still be able to claim it, so the owner keeps only a port that its own image declares.
         let web = choices.urls.get(&member.key())?.web?;
         member.declares(Some(web)).then_some(web.port)
     }
@@ -166,14 +169,16 @@ impl<'a> Group<'a> {
         choices.leaves_out(member, self.owner)
     }
 
-    /// Returns the container that gets the ports that none claims. `has_page` tells which ones have claimed a web port.
+    /// Returns the container that gets the ports that none claims. `has_page` returns whether a container has claimed a
+    /// web port.
     fn likely_server(&self, choices: &Choices, has_page: impl Fn(&Container) -> bool) -> &'a Container {
         let mut servers = self.sidecars.clone();
         servers.retain(|it| {
             !self.is_helper(it, choices) && !is_gateway(it) && it.service().is_some() == self.owner.service().is_some()
         });
         if servers.len() > 1 {
-            // An application keeps its URL when another container joins it.
+            // A single application gets the unclaimed ports, and would lose its URL if a second one made that
+            // ambiguous. Prefer the one that is already exposed and has no other web port.
             servers.retain(|it| choices.containers.contains_key(&it.key()) && !has_page(it));
         }
 
@@ -196,7 +201,9 @@ pub(crate) fn kept_port(sidecar: &Container, choices: &Choices) -> Option<u16> {
     let web = choices.urls.get(&sidecar.key())?.web?;
     let is_own = |port| had_port(sidecar, (PortProtocol::Tcp, port), choices) == Some(true);
 
-    // The first application gets all ports, so its URL can lead to one that was published for a later application.
+    // While an application is alone behind a VPN container, it gets all ports, so its URL can lead to one that was
+    // published for a later application. Keeping that port would deny it to its real server, so do not keep it if the
+    // image declares a different web port.
     let declares_a_page = sidecar.declared.iter().any(|&(_, port)| ports::may_serve_web(port) && is_own(port));
     let is_doubtful = declares_a_page && !sidecar.declares(Some(web));
     (is_own(web.port) && !is_doubtful).then_some(web.port)

@@ -7,7 +7,8 @@ use model::{Container, Endpoint, EndpointOptions, ExposedTarget, Forward, Labels
 
 use crate::{Service, host_ports};
 
-/// The size of the largest range that is also open under the container's own numbers, each of which takes a rule.
+/// The size of the largest published range that is also forwarded under the container's own port numbers. Each such
+/// port takes a rule, so larger ranges are reachable only under the host's numbers.
 const MAX_RENUMBERED: u16 = 16;
 
 /// The parts of an endpoint's record that `trunkline expose` decides.
@@ -67,8 +68,8 @@ fn options(web: Option<WebPort>) -> EndpointOptions {
     EndpointOptions { web_port: web.map(|it| it.port), web_scheme: web.map(|it| it.scheme), ..Default::default() }
 }
 
-/// Opens the URL's port, then the host's numbers, and then the container's own, to which some applications redirect.
-/// The first use of a number wins.
+/// Returns the ports that the exposed address accepts: 80 or 443 for the URL, then the host's port numbers, and then
+/// the container's own, to which some applications redirect. If two need the same number, the first wins.
 fn forwards(published: &[PublishedPorts], web: Option<WebPort>) -> Vec<Forward> {
     let mut singles: Vec<PublishedPorts> = published.iter().flat_map(|ports| ports.singles()).collect();
     let mut all = Vec::new();

@@ -55,7 +55,7 @@ pub struct LostUrl {
     pub container: String,
     /// The name in the URL, such as `jellyfin.local`.
     pub name: String,
-    /// What was lost, and why.
+    /// The lost URL and the cause.
     pub problem: String,
     /// The instruction that restores the URL.
     pub fix: String,

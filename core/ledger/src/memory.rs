@@ -52,7 +52,7 @@ impl Ledger {
         for key in keys(kept.map(|(slot, _)| slot)) {
             self.revise(&key, |tenancy| {
                 // The reservation ends because of the network, which says nothing about whether the container is gone
-                // for good. Expect it back, even if it looks like a job.
+                // permanently. Expect it back, even if it looks like a job.
                 if tenancy.network == *network && tenancy.keep != Keep::No {
                     tenancy.is_expected = true;
                     tenancy.demote(Keep::No);

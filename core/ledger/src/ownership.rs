@@ -108,7 +108,7 @@ fn is_earlier_use(old: &Tenancy, new: &Tenancy, current: &Slot) -> bool {
 fn remains_owner(old: &Tenancy, new: &Tenancy, is_online: bool) -> bool {
     match old.rank() {
         Rank::Gone => false,
-        // A finished job loses its address for good if the pool was full, but only lends it if it was taken during a
+        // A finished job loses its address permanently if the pool was full, but only lends it if it was taken during a
         // store outage. `Input::Lend` marks the second case, but only in memory. The daemon may have restarted since,
         // so a stop during an outage counts as a loan too.
         Rank::Finished => old.is_lent || !is_online,

@@ -38,7 +38,7 @@ pub struct Forward {
 }
 
 impl ExposedTarget {
-    /// Returns the command after which the daemon attaches the exposed address of the container `name` anew.
+    /// Returns the command after which the daemon attaches the exposed address of the container `name` again.
     /// Restarting the container would leave the address as it is, and `--undo` would forget the user's choices.
     pub fn reattach_command(network: &str, name: &str) -> String {
         format!("trunkline network disconnect {network} {name}")

@@ -1,4 +1,4 @@
-//! What the host needs in order to route for the containers of an ipvlan L3 or L3S network.
+//! The addresses and routes that the host needs in order to route for the containers of an ipvlan L3 or L3S network.
 //!
 //! These containers resolve no neighbors. The kernel looks up each of their packets in the host's routing tables
 //! (`ipvlan_process_outbound` in drivers/net/ipvlan/ipvlan_core.c). For IPv4, it accepts only routes through the parent
@@ -46,7 +46,7 @@ pub struct Uplink {
     pub routes: Vec<TableRoute>,
 }
 
-/// What the host lacks on an [`Uplink`].
+/// An address or a route that the host lacks on an [`Uplink`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lack {
     /// The words that follow "the host has", such as `no default route for IPv4 on eth0.30`.

@@ -46,7 +46,8 @@ fn describe_host(registry: &Registry, network: &Network, host: &HostId, names: &
         Some(known) if known.missing_since.is_none() => {
             let name = &known.host.name;
             let remote = registry.remote.on(&network.id);
-            // That host's daemon would attach a disconnected exposed address again.
+            // `network disconnect` does not help with an exposed address, because that host's daemon would attach it
+            // again. Suggest `--undo` instead.
             let hint = if remote.iter().any(|it| it.host == *host && it.exposed.is_some() && is_named(it)) {
                 format!("disconnect them on {name}, starting with `trunkline expose --undo --all`")
             } else {

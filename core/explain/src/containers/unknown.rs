@@ -1,4 +1,4 @@
-//! Says that a runtime could not be asked, wherever its answer might have changed the result.
+//! Reports that a runtime could not be queried, wherever its response might have changed the result.
 
 use crate::runtime::Silence;
 use crate::{Cause, Error, Step};
@@ -43,7 +43,7 @@ impl UnknownRuntime {
         if self.is_slow() {
             return step.note(self.problem()).with_fix(self.fix());
         }
-        // Many hosts have a runtime that nobody uses, so the step's own advice is still the likeliest.
+        // Many hosts have an unused runtime whose socket is off, so the step's own advice is still the likeliest.
         step.note(format!("{}. To include them, {}", self.problem(), self.silence.hint()))
     }
 }

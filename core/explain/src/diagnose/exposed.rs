@@ -68,7 +68,8 @@ fn routed_elsewhere(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
     let other = &taken.at.link.name;
     let fix = match hop.at.link.addresses.iter().find(|own| own.contains(&client)) {
-        // The client may stand for all devices on the LAN, so a route for it alone would not do.
+        // The client may only be a sample of the devices on the LAN. A rule for its address alone would not help the
+        // others, so suggest one for the whole subnet.
         Some(own) if taken.table.is_some() => {
             cx.run_in(site, "", &format!("ip rule add to {} lookup main", own.trunc()))
         }

@@ -235,7 +235,7 @@ impl Leg<'_> {
     }
 }
 
-/// Returns what stands in place of a fix if nothing explains a loss in the namespace `name`.
+/// Returns the advice to show instead of a fix if nothing explains a loss in the namespace `name`.
 fn unknown_cause(name: &str) -> String {
     format!(
         "The cause is unknown. The packet was last seen in {name}, and no route, firewall rule or drop counter that \

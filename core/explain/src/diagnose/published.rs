@@ -1,4 +1,5 @@
-//! The way from a port that Docker or Podman publishes to its container, which is not watched until a probe gets there.
+//! Diagnoses the path from a port that Docker or Podman publishes to its container. The container's namespace is not
+//! watched until a probe reaches it.
 
 use model::Runtime;
 

@@ -13,7 +13,7 @@ use crate::query::{Action, Answer};
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Place, Step, StepKind};
 
-/// A container's address on a routed network, and the host's way from there to one peer.
+/// A container's address on a routed network, and the host's route from there to one peer.
 struct Routed<'a> {
     address: IpNet,
     peer: IpAddr,
@@ -96,7 +96,7 @@ fn unusable_parent(leg: &Leg<'_>, end: &PathEnd<'_>, routed: &Routed<'_>) -> Opt
     Some(step.with_fix(format!("{}, and give the router {route}", cx.run_at(parent, &lack.command))))
 }
 
-/// Reports that the host's next hop answers nobody, or only the host.
+/// Reports that the host's next hop does not respond at all, or responds only to the host.
 fn silent_next_hop(leg: &Leg<'_>, routed: &Routed<'_>) -> Option<Step> {
     let cx = leg.cx;
     let gateway = routed.uplink.route_to(routed.peer)?.via;

@@ -1,4 +1,5 @@
-//! A silent next hop in a VLAN. One silent address says nothing about the switch, so other devices are asked too.
+//! Diagnoses a next hop in a VLAN that does not respond. That alone does not prove that the switch drops the VLAN, so
+//! other devices are probed too.
 
 use std::net::IpAddr;
 
@@ -11,7 +12,7 @@ use crate::query::Action;
 use crate::trail::Handoff;
 use crate::{Cause, Step, StepKind, step};
 
-/// The most addresses that are asked in addition to the path's own gateways and hosts.
+/// The maximum number of addresses to probe in addition to the path's own gateways and hosts.
 const MAX_NEIGHBORS: usize = 8;
 
 /// Examines the VLANs on the path to a next hop that does not answer.
@@ -39,8 +40,9 @@ fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &
 
     let mut answers = cx.solicit(vlan, &targets)?;
     if answers.is_empty() {
-        // Some devices ignore the requests of an interface that has no address. Unlike the parent, however, a
-        // container also gets answers from its siblings and from the network's DNS server.
+        // Some devices ignore requests from an interface without an address, so try again from `member`. A container
+        // also gets answers from its siblings and from the network's DNS server. Those never pass the switch, so
+        // discard them.
         answers = cx.solicit(member, &targets)?;
         answers.retain(|(address, mac)| is_in_subnet(member, *address) && !is_on_host(leg, vlan, *mac));
     }
@@ -51,7 +53,8 @@ fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &
 
     let trunk_answers = cx.solicit(trunk, &targets)?;
     let untagged = trunk_answers.first().map(|(witness, _)| format!("{witness} answers untagged frames"));
-    // Without any sign of life, it is as likely that the next hop is down.
+    // If nothing answers with or without a tag, the next hop may simply be down. Blame the VLAN only if the destination
+    // is a known endpoint.
     if untagged.is_none() && leg.to.endpoint().is_none() {
         return None;
     }

@@ -82,7 +82,8 @@ impl<'a> Exposed<'a> {
         Ok(tested)
     }
 
-    /// Corrects the result for the `old` socket if a probe of the exposed one, from the same `source`, fares otherwise.
+    /// Corrects the result for the `old` socket if a probe of the exposed one, from the same `source`, has a different
+    /// outcome.
     fn compare(
         &self,
         cx: &RequestContext<'_>,

@@ -1,4 +1,4 @@
-//! Tests that a service keeps its URL through ordinary edits, or is told how to get it back.
+//! Tests that a service keeps its URL through ordinary edits, or that the user learns how to restore it.
 
 use model::{Endpoint, Owner};
 use trunkline_expose::view::LostUrl;

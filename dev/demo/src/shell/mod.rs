@@ -33,7 +33,8 @@ There is no internet. A simulated host beyond the router answers pings to 1.1.1.
 pub(super) fn run(package: &Path) -> Result<u8, Box<dyn std::error::Error>> {
     let stop = StopSignal::register()?;
     match run_until_stopped(package, &stop) {
-        // Ctrl-C also reaches the commands that set up the machines. Their failure is then no news to the user.
+        // Ctrl-C also reaches the commands that set up the machines. Their failure is then expected, so do not report
+        // it.
         Err(_) if stop.is_received() => Ok(130),
         result => result.map(|()| 0),
     }

@@ -76,7 +76,8 @@ impl Review<'_> {
         }
 
         // On an overlay, hosts forward by the MAC addresses in the records, so a client could divert traffic by
-        // recording another's. A LAN needs no such check, because its switch decides where a MAC address is.
+        // recording that of another endpoint. A LAN needs no such check, because its switch decides where a MAC address
+        // is.
         if let Some(mac) = mac
             && network.settings.driver.has_stored_peers()
         {

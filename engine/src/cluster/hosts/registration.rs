@@ -81,7 +81,10 @@ fn renew(cx: &Context, cluster: &ClusterRecords, lease: Option<LeaseId>) -> Resu
     Ok(lease)
 }
 
-/// Reports a failed renewal. A refusal starts no outage, which the next read would end and the next renewal restart.
+/// Reports a failed renewal.
+///
+/// A store that rejects this host's writes may still allow reads. If that counted as an outage, each read would end it
+/// and each renewal would start another, so rejected credentials are recorded separately.
 fn report_failure(cx: &Context, cluster: &ClusterRecords, error: &store::Error) {
     match Outage::of(error) {
         Some(outage) if outage.is_refusal() => *cluster.reachability.refusal.lock() = Some(outage),

@@ -125,7 +125,8 @@ fn apply_listing(
 ) -> Result<(), store::Error> {
     let entries = &listed.entries;
     let known = schema::known_key(&cx.this_host.id);
-    // With read-only credentials, the listing would end the outage, and the deferred writes would start the next one.
+    // With read-only credentials, the listing succeeds and would end the outage, and the deferred writes would then
+    // start another. After a refusal, test the credentials with a write first.
     if !entries.iter().any(|e| e.key == known) || cx.records.refusal().is_some() {
         put_known_host(cx)?;
     }

@@ -54,8 +54,8 @@ fn find_conflict(cx: &Context, mut hosts: Vec<HostId>, network: &Network, addres
     }
 
     hosts.retain(|host| *host != cx.this_host.id);
-    // Ask the hosts that seem to be down last. Their timeouts could otherwise use up `TIME_LIMIT` before a running host
-    // is asked.
+    // Ask the hosts that seem to be down last. Their timeouts could otherwise use up `TIME_LIMIT` before the query
+    // reaches a running host.
     let registry = cx.registry.lock();
     hosts.sort_by_key(|host| registry.hosts.get(host).is_some_and(|known| known.liveness.is_down()));
     drop(registry);

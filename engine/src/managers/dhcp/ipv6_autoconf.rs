@@ -227,8 +227,8 @@ impl DhcpManager {
         // pose as another device, so prefer the recorded one.
         let mac = endpoint.ep_iface.mac.or(link.info.mac)?;
         let known = known.unwrap_or_else(|| LeaseClient::new(mac, mac));
-        // A service's name may belong to a device, and only the IPv4 lease's server is asked about that. Reuse the name
-        // in that lease. Without one, fall back on the container's own name, which needs no such check.
+        // A service's name may belong to a device, and that is checked only with the IPv4 lease's server. Reuse the
+        // name in that lease. Without one, fall back on the container's own name, which needs no such check.
         let local_name = known.hostname.clone().or_else(|| self.own_local_name(endpoint));
         let hostname = hostname::of_running(cx, network, endpoint, local_name).or(known.hostname);
         Some(LeaseClient { mac, hostname, ..known })

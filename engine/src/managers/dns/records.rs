@@ -35,7 +35,7 @@ impl DnsManager {
         let is_local = registry.endpoints.contains_key(&endpoint.id);
         let sandbox = if endpoint.exposed.is_some() {
             // An exposed endpoint is not in its container, but in the namespace that all exposed addresses share. The
-            // DNS server treats the endpoints of one sandbox as one client, so it must not be told that namespace.
+            // DNS server treats the endpoints of one sandbox as one client, so omit that namespace.
             None
         } else if is_local && namespaces::netns_of(&endpoint.attachment) != Netns::Host {
             Some(endpoint.attachment.namespace.clone())

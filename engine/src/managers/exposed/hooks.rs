@@ -21,7 +21,8 @@ impl Manager for ExposedManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
         let path = namespaces::exposed_path(cx);
         let recorded = cx.registry.lock().endpoints.values().find(|it| it.exposed.is_some()).cloned();
-        // If the namespace was deleted, the host still has its rules.
+        // If the namespace was deleted while the daemon was down, the host's rules for it remain. Fall back on the
+        // recorded ID, so that `converge` finds the namespace missing and removes them.
         let id = cx.kernel.namespace(&path).ok().or(recorded.map(|endpoint| endpoint.attachment.namespace));
         let Some(id) = id else { return Ok(()) };
 
@@ -49,7 +50,8 @@ impl Manager for ExposedManager {
         if host_access::uses_macvlan(network) { SandboxNeed::Configure } else { SandboxNeed::None }
     }
 
-    /// Follows a MAC address that the runtime has set, which host access has just read from the interface.
+    /// Updates the siblings, because a runtime can change a container's MAC address after the attach. The host-access
+    /// manager has just read the current one from the interface.
     fn configure_sandbox(
         &self,
         cx: &Context,

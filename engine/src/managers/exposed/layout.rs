@@ -22,7 +22,7 @@ pub(super) struct Layout {
     namespace: SandboxPath,
     network: Network,
     endpoints: Vec<Endpoint>,
-    /// `None` while the interface is missing, and with it those of the endpoints.
+    /// The parent interface, or `None` if it is missing. The kernel has then deleted the endpoints' interfaces too.
     parent: Option<LinkInfo>,
 }
 
@@ -76,7 +76,9 @@ impl Layout {
         }
         rules.lan_links = names.iter().filter_map(|name| InterfaceName::new(name)).collect();
 
-        // With ipvlan or an old kernel, a frame that `br_netfilter` has seen can no longer be translated later.
+        // If the parent is a bridge, `br_netfilter` runs the host's prerouting hook on LAN frames before they reach the
+        // exposed address, so the host's rules should skip them. With ipvlan or an old kernel, however, the hook does
+        // not run a second time, and a skipped frame would never be translated.
         let is_macvlan = matches!(self.network.settings.driver, Driver::Macvlan { .. });
         if is_macvlan && kernel::too_old("br_netfilter", BRIDGE_KERNEL).is_none() {
             rules.skipped_parent = InterfaceName::new(&parent.name);
@@ -107,13 +109,15 @@ impl Layout {
             apply(&Netns::Host, vec![Op::DelLink])?;
         }
         apply(&Netns::Host, link_drift(cx, &Netns::Host, &host)?)?;
-        // Until it is redirected, a request would arrive on an interface that no firewall rule names.
+        // Without the redirect, requests would arrive on the veth interface and bypass the firewall rules for the
+        // parent. Install it before the namespace's end is configured.
         let (routing, filters) = self.host_drift(cx, &host)?;
         cx.kernel.shape(&Netns::Host, &filters)?;
         apply(&netns, link_drift(cx, &netns, &inner)?)?;
         apply(&Netns::Host, routing)?;
 
-        // An interface can disappear at any time, because another thread detaches its endpoint.
+        // Another thread may detach an endpoint after its interface was read, which makes the operations on it fail.
+        // Read the state again, and retry once.
         let ops = self.inner_drift(cx)?;
         if apply(&netns, ops).is_err() {
             apply(&netns, self.inner_drift(cx)?)?;
@@ -159,7 +163,8 @@ impl Layout {
 
 /// Returns the operations that make one end of the veth pair match its `plan`.
 fn link_drift(cx: &Context, netns: &Netns, plan: &LinkPlan) -> Result<Vec<Op>, Error> {
-    // A new peer exists before it has its sysctls.
+    // The namespace's end is created together with the host's, but without its sysctls. Treat it as missing until it is
+    // configured, so that the operations include them.
     let is_peer = *netns != Netns::Host;
     let mut link = cx.kernel.observe_port(netns, plan)?.filter(|link| !is_peer || !plan::is_unfinished(link));
     if let Some(link) = &mut link {

@@ -100,7 +100,8 @@ impl ExposedManager {
         self.state.lock().rules.clone()
     }
 
-    /// Follows the addresses of the containers on the same parent. Audits retry after a failure.
+    /// Updates the rules and neighbor entries for the host's containers on the same parent. Audits retry after a
+    /// failure.
     fn follow_siblings(&self, cx: &Context) {
         let mut state = self.state.lock();
         let State { namespace: Some(namespace), rules: Some(rules), .. } = &mut *state else { return };
@@ -117,7 +118,7 @@ impl ExposedManager {
         }
     }
 
-    /// Audits retry after a failure, and `check` reports it.
+    /// Calls [`Self::converge`], and only logs a failure, because audits retry and `check` reports it.
     fn refresh(&self, cx: &Context) {
         if let Err(error) = self.converge(cx) {
             tracing::debug!(%error, "failed to update the exposed addresses; will retry");
@@ -144,7 +145,8 @@ impl State {
             pinned = siblings::pin(cx, &namespace, &siblings);
         }
 
-        // The tables also close ports, which must not depend on the other steps.
+        // The tables also remove the forwards that are no longer wanted. A failure in another step must not leave those
+        // open, so run all steps before returning the first error.
         let installed = self.install_tables(cx, &layout, siblings);
         layout.connect(cx).and(installed).and(pinned)
     }
@@ -152,10 +154,12 @@ impl State {
     fn install_tables(&mut self, cx: &Context, layout: &Layout, siblings: Siblings) -> Result<(), kernel::Error> {
         let mut rules = layout.rules(cx, siblings)?;
         let known = self.rules.as_ref().map(|rules| rules.host_addresses.clone()).unwrap_or_default();
-        // The host usually gets the same address back, and open connections need their translations until then.
+        // The host can lose its address for a while, as when its switch restarts, and usually gets the same one back.
+        // Removing the translations would break open connections, so keep the last known address.
         if plan::exposed::awaits_address(&known, &rules.host_addresses, &layout.subnets()) {
             if known.is_empty() {
-                // The daemon has just started, so only the kernel's tables still have that address.
+                // The daemon has just started, so only the kernel's tables still have that address. Leave them
+                // unchanged.
                 return Ok(());
             }
             rules.host_addresses = known;
@@ -165,7 +169,8 @@ impl State {
         let on_host = cx.nftables.set(&Owner::Host, &Netns::Host, tables::host(&rules));
         let was_missing = cx.nftables.set(&Owner::Exposed, &layout.netns(), tables::inner(&rules))?;
 
-        // NAT sees only a flow's first packet, and UDP flows may never end.
+        // NAT rules apply only to a flow's first packet, so a busy UDP flow would keep its old destination
+        // indefinitely. After a change, delete the flows that no longer match the rules.
         let is_same = |old: ExposedRules| old.forwards == rules.forwards && old.host_addresses == rules.host_addresses;
         if was_missing || !previous.is_some_and(is_same) {
             cx.kernel.delete_flows(&layout.netns(), &|flow| flows::bypasses_forwards(flow, &rules))?;

@@ -1,4 +1,7 @@
-//! Tells the host's own containers from the devices on the LAN, whose frames reach an exposed address in the same way.
+//! Finds the siblings of the exposed addresses: the host's own containers on the same parent interface.
+//!
+//! Their frames arrive like those of any device on the LAN. If they were treated as such, a container without host
+//! access could reach the host's ports through an exposed address.
 
 use ipnet::IpNet;
 use kernel::{Error, Netns, SandboxPath};

@@ -12,7 +12,8 @@ use super::Docker;
 /// A container, as Docker inspects it.
 pub(crate) struct Container(Value);
 
-/// What a user can configure for a container on one network. The other fields of an endpoint describe its last run.
+/// The settings that a user can configure for a container on one network. The other fields of an endpoint describe its
+/// last run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct EndpointConfig {

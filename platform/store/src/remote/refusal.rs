@@ -16,7 +16,7 @@ pub fn is_refusal(reason: &str) -> bool {
     reason.contains(MARK)
 }
 
-/// Returns the error for credentials that are invalid or lack a permission. `reason` has the server's words.
+/// Returns the error for credentials that are invalid or lack a permission. `reason` is the server's message.
 pub(crate) fn refused(reason: &str) -> RequestError {
     RequestError::Denied(format!("{MARK} ({reason})"))
 }

@@ -62,7 +62,7 @@ fn vlans_and_ipv6_page_works() {
 
     assert!(host.ok("docker exec web ip -6 route").contains("default via fe80::1"));
 
-    // A reader who joins a network with the wrong address families is told which flag to change.
+    // If a reader joins a network with the wrong address families, the error names the flag to change.
     for (subnet, hint) in [("fd00:6::/64", "--ipv4=false"), ("10.4.0.0/24", "omit --ipv6")] {
         host.ok(&format!("trunkline network create -o parent=eth0 --subnet {subnet} one"));
         let join = "docker network create -d trunkline-macvlan --ipam-driver trunkline --ipv6 -o network=one one";
@@ -82,7 +82,7 @@ fn host_access_page_works() {
     assert_serves(&lan.laptop, "192.168.1.10:8080", "nginx");
     assert_serves(&lan.host1, "127.0.0.1:8081", "nginx");
 
-    // A reader who joins without the option is told about it.
+    // If a reader joins without the option, the message names it.
     host.ok("trunkline network create -d overlay -o host_access=true other");
     let refused = host.shell(
         "docker network create -d trunkline-overlay --ipam-driver trunkline other

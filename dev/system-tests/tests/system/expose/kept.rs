@@ -50,7 +50,7 @@ fn url_follows_its_container_to_another_project_and_to_lan() {
 }
 
 #[test]
-fn renamed_project_is_told_how_to_get_its_url_back() {
+fn renamed_project_gets_advice_that_restores_its_url() {
     let lan = DualStackLan::new();
     let server = Server::start(&lan, "macvlan");
     server.serve("old-films-1", &in_project("old", "-p 8096:8096"), 8096);

@@ -106,7 +106,7 @@ fn l3s_needs_a_route_back_in_each_family() {
 }
 
 #[test]
-fn switch_is_suspected_only_if_nobody_answers_in_the_vlan() {
+fn switch_is_suspected_only_if_no_device_answers_in_the_vlan() {
     let (_switch, host, router) = trunk();
     let fixture = TestHost::start(&host);
     fixture.create("-o parent=eth0.30 --subnet 192.168.30.0/24 --gateway 192.168.30.254 mistyped");
@@ -122,7 +122,7 @@ fn switch_is_suspected_only_if_nobody_answers_in_the_vlan() {
     fixture.ok("exec web ping -c 1 192.168.30.77");
     assert_says(&fixture.cli(&format!("explain web {SERVER}")).stdout, "192.168.30.77 answers");
 
-    // A sibling answers without the switch, so it is no witness.
+    // A sibling answers without the switch, so it does not prove that the switch carries the VLAN.
     fixture.create("-o parent=eth0.40 --subnet 192.168.40.0/24 --gateway 192.168.40.1 blocked");
     fixture.ok("run -d --name app --net blocked sleep 3600");
     fixture.ok("run -d --name db --net blocked --ip 192.168.40.254 sleep 3600");

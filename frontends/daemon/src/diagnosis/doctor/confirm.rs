@@ -191,7 +191,8 @@ impl Container<'_> {
         let Some(step) = step else { return fault };
         let finding = &mut fault.finding;
         match step.cause {
-            // The diagnosis only repeats the symptom, unless it has cleared the VLAN.
+            // After a failed ARP probe, "unreachable" only repeats the symptom, so keep the finding as it is. A VLAN
+            // step does add something: other devices respond, so the switch carries the VLAN.
             Some(Cause::NeighborUnreachable | Cause::GatewayUnreachable)
                 if failure.probe == Probe::Arp && step.kind != StepKind::Vlan =>
             {

@@ -21,7 +21,7 @@ impl InheritedLabels {
     }
 
     /// Returns the labels that `container` shares with its image, or `None` if the image was gone before it was read.
-    /// Neither can change, so the runtime is asked only once.
+    /// Neither can change, so the runtime is queried only once.
     pub(super) fn read(
         &self,
         client: &Client,
@@ -46,7 +46,8 @@ impl InheritedLabels {
 /// labels therefore count if its name or an alias confirms them, because an image can set neither.
 pub(super) fn possibly_inherited(container: &ContainerDetails) -> BTreeMap<String, String> {
     let mut labels = container.config.labels.clone();
-    // These only keep a container from being exposed.
+    // The one-off and Swarm labels can only keep a container from being exposed. An image gains nothing by forging
+    // them, so treat them as the container's own.
     labels.retain(|key, _| key != compose::ONE_OFF && !key.starts_with("com.docker.swarm."));
     let Some((project, service)) = labels.get(compose::PROJECT).zip(labels.get(compose::SERVICE)) else {
         return labels;

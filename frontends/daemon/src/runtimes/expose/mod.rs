@@ -96,14 +96,14 @@ impl Listing {
                     .push(format!("failed to list {}'s containers: {error}; hint: {hint}", runtime.product_name()));
             }
             Err(error) if describe::is_timeout(&error) => self.silences.push(Silence::Slow(runtime)),
-            // It has not confirmed the subscription to its events yet.
+            // The runtime is running, but has not confirmed the subscription to its events yet.
             Ok(()) if inventory.is_running() => self.silences.push(Silence::Slow(runtime)),
             _ => self.silences.push(Silence::SocketOff(runtime)),
         }
     }
 
-    /// Returns the silences that matter. A socket may be off because nobody uses that runtime, so it counts only if one
-    /// of the exposed `endpoints` belongs to it.
+    /// Returns the unresponsive runtimes that are worth reporting. The socket of an unused runtime is often off, so
+    /// that counts only if one of the exposed `endpoints` belongs to the runtime.
     fn relevant_silences(&self, endpoints: &[Endpoint]) -> Vec<Silence> {
         let used: BTreeSet<Runtime> = endpoints.iter().filter_map(|it| it.exposed.as_ref()?.runtime).collect();
         let mut silences = self.silences.clone();

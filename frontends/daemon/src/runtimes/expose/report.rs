@@ -145,7 +145,8 @@ impl Exposer {
         }
 
         let mut found = Vec::new();
-        // The test of the containers names a slow runtime. That passes by itself, but a socket stays off.
+        // A slow runtime recovers by itself, and the `containers` test already reports it. A socket stays off until the
+        // user enables it, so report only that here.
         for silence in self.silences().into_iter().filter(|silence| matches!(silence, Silence::SocketOff(_))) {
             let message = format!("exposed services cannot be tested or updated: {}", silence.message());
             found.push(Finding::new(FindingCode::CheckInconclusive, Subject::Network, network, message));
@@ -155,7 +156,8 @@ impl Exposer {
         }
         let mut report = self.report(&self.snapshot(choices.clone(), &listing), &listing, |_| true);
         for service in report.services.into_iter().filter(|service| service.state == ExposeState::Failed) {
-            // If it had a URL before its ports or labels changed, the way back is known.
+            // If the service had a URL before its ports or labels changed, prefer the message about that loss, which
+            // says how to restore it.
             let lost = report.lost.iter().position(|url| url.container == service.container && service.name.is_none());
             let message = match lost {
                 Some(index) => report.lost.remove(index).message(),

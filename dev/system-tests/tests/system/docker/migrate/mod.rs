@@ -95,7 +95,7 @@ fn containers_keep_their_settings() {
     node.check();
 }
 
-/// Docker 29 gives the first address of such a range to a container, whereas a plugin is asked for a gateway.
+/// Docker 29 gives the first address of such a range to a container, whereas it requests a gateway from a plugin.
 #[test]
 fn network_without_a_gateway_keeps_its_first_address() {
     let (host, _router) = lan();
@@ -221,11 +221,11 @@ fn settings_survive_a_failed_return_and_new_containers() {
     // Docker fails after it has disconnected the containers, and then gives one's address to another container.
     let (output, _) = proxy::migrate(&node, "lan", Fault::Outage, 5);
     assert!(!output.status.success(), "{output:?}");
-    node.start_container("--net lan", "newcomer");
+    node.start_container("--net lan", "late");
 
     advice::run(&node.daemon, &String::from_utf8_lossy(&output.stderr), "migrate");
     assert_eq!(driver(&node), "trunkline-macvlan");
     assert_intact(&node, &before);
-    node.ping("newcomer", "192.168.1.254");
+    node.ping("late", "192.168.1.254");
     node.check();
 }

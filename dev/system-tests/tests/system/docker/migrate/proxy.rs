@@ -12,16 +12,16 @@ use crate::fixtures::docker::DockerHost;
 
 const REFUSAL: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 8\r\n\r\ninjected";
 
-/// What happens at a step, which is a request that changes something.
+/// The fault to inject at a step, which is a request that changes something.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Fault {
     /// Docker refuses it.
     Refusal,
     /// Docker refuses it and all later ones.
     Outage,
-    /// Docker carries it out, but its response is lost.
+    /// Docker applies it, but its response is lost.
     LostResponse,
-    /// Docker carries it out, and the command gets this signal before the response.
+    /// Docker applies it, and the command gets this signal before the response.
     Signal(Signal),
 }
 

@@ -76,7 +76,8 @@ pub(super) fn list(
             return Err(failure(ErrorCode::NetworkInUse, format!("cannot migrate container {name}, because {reason}")));
         }
 
-        // Without an interface, a container shows less than was saved. It may also have left since it was listed.
+        // A container that an earlier run has disconnected no longer shows its addresses, so its saved settings must
+        // not be overwritten. Also skip a container that has left the network since it was listed.
         let is_saved = members.iter().any(|member| member.id == summary.id);
         if !container.has_network(&definition.name) || (is_saved && !container.is_attached(&definition.name)) {
             continue;
@@ -129,7 +130,8 @@ fn pinned_config(container: &Container, definition: &Definition, others: &[Membe
     let network = &definition.name;
     let mut config = container.endpoint_config(network)?;
 
-    // After an interrupted run, Docker can have given a disconnected container's address to a new one.
+    // After an interrupted run, Docker can have given a disconnected container's address to a new one. Both cannot keep
+    // it, so do not pin an address that another member has.
     let running = others.iter().filter(|other| matches!(other.status.as_str(), "running" | "paused"));
     let taken: Vec<&str> = running.flat_map(Member::addresses).collect();
     let addresses = config.addresses.get_or_insert_default();
@@ -140,12 +142,14 @@ fn pinned_config(container: &Container, definition: &Definition, others: &[Membe
         }
     }
 
-    // Before version 28, Docker derives the MAC address from the IP address, so it is reused in the same way.
+    // Before version 28, Docker derives the MAC address from the IP address, so a container with another member's IP
+    // address has its MAC address too, and must not keep it.
     if definition.shares_mac() || taken.contains(&container.endpoint_field(network, "IPAddress")) {
         config.mac_address.clear();
     }
     if !config.mac_address.is_empty() {
-        // After a rollback by an older Docker, only the option still has the original address.
+        // An older Docker assigns a new MAC address when a migration is rolled back. The option still has the original
+        // one, so it takes precedence.
         let option = config.driver_opts.get_or_insert_default().entry(MAC_OPTION.to_owned());
         config.mac_address = option.or_insert(config.mac_address).clone();
     }

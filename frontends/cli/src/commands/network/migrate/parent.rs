@@ -42,7 +42,7 @@ impl Parent {
         let Some(link) = kernel.host_link(&name)? else { return Ok(None) };
         let mut settings = vec![format!("link set dev {name} mtu {}", link.mtu)];
 
-        // What came from DHCP or router advertisements must not become permanent.
+        // Settings from DHCP or router advertisements must not become permanent.
         let mut addresses = kernel.host_addresses(Some(link.index))?;
         addresses.retain(|own| !own.leased && !is_ipv6_link_local(own.address));
         for own in &addresses {

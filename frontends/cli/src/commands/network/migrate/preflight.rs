@@ -41,7 +41,7 @@ pub(super) fn check_settings(session: &Session, definition: &Definition) -> Resu
     Ok(())
 }
 
-/// Returns whether a Docker network with this `name` and these `subnets` can neither join `other` nor exist beside it.
+/// Returns whether a Docker network with this `name` and these `subnets` can neither join `other` nor coexist with it.
 fn is_rival(other: &NetworkView, name: &str, subnets: &[Subnet]) -> bool {
     if other.name == name {
         return other.driver == DriverKind::Overlay;
@@ -64,7 +64,8 @@ pub(super) fn try_driver(docker: &Docker, definition: &Definition) -> Result<(),
 
     // Docker may have created it even if the request failed.
     if let Err(error) = remove_trial(docker) {
-        // Containers stay on their network if Docker is failing, but the user should not have to clean up.
+        // Docker is failing, so abort the migration before any container is disconnected. Retry the removal first, so
+        // that the temporary network is not left behind.
         remove_trial(docker)?;
         return created.and(Err(error));
     }

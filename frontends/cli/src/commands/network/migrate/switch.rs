@@ -12,7 +12,7 @@ use crate::commands::run::signals::Signals;
 use crate::docker::{self, Container, Docker};
 use crate::error::Error;
 
-/// How often to try the way back. Docker may still be working on the request that failed.
+/// The number of attempts to roll back. Docker may still be working on the request that failed.
 const RESTORE_ATTEMPTS: u32 = 3;
 const RESTORE_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for a container that has exited without its network, and that Docker is about to restart.
@@ -26,19 +26,19 @@ pub(super) enum Outcome {
     Restored {
         cause: Error,
     },
-    /// The way back has failed too, because of `obstacle`.
+    /// The rollback has failed too, because of `obstacle`.
     Unfinished {
         cause: Error,
         obstacle: Error,
     },
 }
 
-/// One attempt to carry out a migration.
+/// One attempt to perform a migration.
 pub(super) struct Switch<'a> {
     docker: &'a Docker,
     migration: &'a Migration,
     network: &'a str,
-    /// Holds back signals, so that they take effect only between steps, and never on the way back.
+    /// Holds back signals, so that they take effect only between steps, and never during a rollback.
     signals: &'a Signals,
     pub(super) warnings: BTreeSet<String>,
 }

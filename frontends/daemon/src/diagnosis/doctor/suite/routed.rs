@@ -110,8 +110,8 @@ fn compare_with_host(container: &Container<'_>, uplink: &Uplink, own: IpNet, rou
     Outcome::Failed(Fault::of(Culprit::Machine(router), container.finding(container.code, &message)))
 }
 
-/// Returns whether the host's DNS server responds to the container through the parent. That clears a router which
-/// forwards the container's packets, but accepts pings only from its own subnets.
+/// Returns whether the host's DNS server responds to the container through the parent. If so, the router is not at
+/// fault: it forwards the container's packets, but accepts pings only from its own subnets.
 fn reaches_dns_server(container: &Container<'_>, uplink: &Uplink) -> bool {
     let resolver = Sender::Host.resolver();
     for server in resolver.servers.into_iter().chain(resolver.behind_stub) {

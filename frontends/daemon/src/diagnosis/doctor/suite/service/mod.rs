@@ -144,7 +144,8 @@ fn report_closed(
              expose --port {other} {name}`"
         ),
         (Closed::OtherPort(other), ..) => {
-            // A container that has kept its web port from `expose` has no setting in which to replace it.
+            // A container that has moved from `expose` to the network keeps its web port without any label or mapping.
+            // The user would find nothing to replace, so advise setting the label.
             let edit = if endpoint.exposed.is_none() && WEB_PORTS.contains(&mapping.public) {
                 format!("set the container's label trunkline.port={other}, or its option web_port if it has one")
             } else {
@@ -169,7 +170,8 @@ fn report_closed(
         Closed::OtherAddress(_) => false,
     };
     if may_be_starting && age < STARTUP_TIME {
-        // A container in a crash loop is always young. The test of the containers reports it.
+        // A container in a crash loop has always just started, so "may still be starting" would be misleading. The
+        // `containers` test reports the loop.
         if container.cx.listing().iter().flatten().any(|listed| listed.name() == name && listed.is_restarting()) {
             return Outcome::NotApplicable;
         }
