@@ -198,10 +198,15 @@ impl HostSnapshot {
         for other in self.services.iter().filter(|it| it.pid.is_some() && it.container.key() != key) {
             // If the service is behind a VPN container, that `owner` keeps publishing the service's port while it is
             // stopped. That is no reuse, so only the owner's own share of the ports counts.
-            let configured = other.container.published.iter().filter(|_| Some(&other.container.name) != owner);
-            let is_shared = other.behind.is_some() || Some(&other.container.name) == owner;
-            let mut all = configured.chain(other.published.iter().filter(|_| is_shared));
-            if all.any(|theirs| self.lan.reaches(theirs) && theirs.overlaps(&ports)) {
+            let is_owner = Some(&other.container.name) == owner;
+            let mut used = Vec::new();
+            if !is_owner {
+                used.extend_from_slice(&other.container.published);
+            }
+            if is_owner || other.behind.is_some() {
+                used.extend_from_slice(&other.published);
+            }
+            if used.iter().any(|theirs| self.lan.reaches(theirs) && theirs.overlaps(&ports)) {
                 return true;
             }
         }

@@ -35,7 +35,11 @@ pub(crate) struct Loss<'a> {
 impl GivenUrl {
     /// Returns the URL that the plan has for `service`, if it is exposed.
     pub(crate) fn of(service: &Service) -> Option<Self> {
-        let name = service.names.first().filter(|_| service.decision == Decision::Expose)?.clone();
+        if service.decision != Decision::Expose {
+            return None;
+        }
+
+        let name = service.names.first()?.clone();
         let program = program_of(&service.container).to_owned();
         let labels = UrlSettings::of_labels(&service.container.labels).unwrap_or_default();
         Some(Self { name, web: service.web, labels, program, published: service.published.clone() })

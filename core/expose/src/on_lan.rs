@@ -55,7 +55,10 @@ impl Choices {
         for service in services.iter().filter(|service| service.pid.is_some()) {
             let key = service.container.key();
             let has_address = service.decision == Decision::Expose || lan.endpoint_of(&service.container).is_some();
-            let Some(history) = self.history.get_mut(&key).filter(|_| has_address) else { continue };
+            if !has_address {
+                continue;
+            }
+            let Some(history) = self.history.get_mut(&key) else { continue };
             for (requester, name) in &requests {
                 if history.held.contains(&name.label) && requester.as_ref() != Some(&key) {
                     history.rivals.insert(name.owner.clone());

@@ -107,8 +107,11 @@ impl Choices {
             }
         }
         let is_meant = |key: &&String| **key == project || *key == target || key.ends_with(&format!("/{target}"));
-        let known = self.chosen.keys().chain(self.names.keys()).chain(self.containers.keys()).chain(self.urls.keys());
-        let known: Vec<&String> = known.chain(self.identities.keys()).filter(|_| may_be_gone).collect();
+        let mut known: Vec<&String> = Vec::new();
+        if may_be_gone {
+            known.extend(self.chosen.keys().chain(self.names.keys()).chain(self.containers.keys()));
+            known.extend(self.urls.keys().chain(self.identities.keys()));
+        }
         let mut recorded: BTreeSet<String> = known.iter().copied().filter(is_meant).cloned().collect();
         if recorded.is_empty() && may_be_gone {
             let named = self.chosen.iter().filter_map(|(key, flags)| Some((key, flags.name.as_ref()?)));

@@ -12,7 +12,11 @@ use crate::{Cause, Direction, Step, StepKind, lan, narrate};
 
 /// Reports that one of the rules for exposed addresses has dropped the request.
 pub(super) fn refused(leg: &Leg<'_>) -> Option<Step> {
-    let hop = *leg.trail.last().filter(|_| leg.direction == Direction::Request)?;
+    if leg.direction != Direction::Request {
+        return None;
+    }
+
+    let hop = *leg.trail.last()?;
     let mut blocks = hop.at.state.blocks.iter();
     let block = blocks.find(|block| block.is_ours && matches!(block.packet, Some((Traced::Probe(_), _))))?;
     if block.rule.contains(IMPOSTOR_COMMENT) {

@@ -166,8 +166,10 @@ impl<'a> Path<'a> {
         let from = &self.destination;
         let to = &self.source;
         let reply = Leg { direction: Direction::Reply, from, to, origin, flow, trail: &trail, ..*request };
-        let entry = self.entry.as_ref().filter(|_| *outcome != Outcome::Completed);
-        let found = if let Some(step) = entry.and_then(|entry| diagnose::exposed::bypassed(&reply, entry)) {
+        let found = if *outcome != Outcome::Completed
+            && let Some(entry) = &self.entry
+            && let Some(step) = diagnose::exposed::bypassed(&reply, entry)
+        {
             vec![step]
         } else if matches!(outcome, Outcome::Completed | Outcome::Stalled) || is_sent {
             // A detour can pass the handshake and still break the connection, for example through NAT.

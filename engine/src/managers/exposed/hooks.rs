@@ -106,7 +106,10 @@ impl Manager for ExposedManager {
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let state = self.state.lock();
-        let Some(namespace) = state.namespace.as_ref().filter(|_| state.attaches == 0) else { return Ok(Vec::new()) };
+        if state.attaches > 0 {
+            return Ok(Vec::new());
+        }
+        let Some(namespace) = &state.namespace else { return Ok(Vec::new()) };
         let Some(layout) = Layout::read(cx, namespace).map_err(failed)? else { return Ok(Vec::new()) };
 
         let problems = cx.nftables.check(&Owner::Exposed);

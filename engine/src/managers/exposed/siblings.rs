@@ -31,9 +31,11 @@ pub(super) fn list(cx: &Context, host_access: &HostAccessManager, namespace: &Sa
 
             let addresses = endpoint.ep_iface.addresses().map(|address| address.addr());
             if network.id != own.id || !network.settings.host_access {
+                siblings.isolated.extend(addresses);
                 // A guard also lets its container send from the network's floating IPs.
-                let floating = network.settings.floating_ips.iter().filter(|_| endpoint.is_guarded(network));
-                siblings.isolated.extend(addresses.chain(floating.copied()));
+                if endpoint.is_guarded(network) {
+                    siblings.isolated.extend(&network.settings.floating_ips);
+                }
             } else if let Some(mac) = host_access.mac_of(endpoint) {
                 siblings.admitted.extend(addresses.map(|address| Neighbor { address, mac }));
             }

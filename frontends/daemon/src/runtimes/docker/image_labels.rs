@@ -33,7 +33,7 @@ impl InheritedLabels {
 
         let inherited = client.inherited_labels(&container.image, &container.config.labels)?;
         let is_job = container.host_config.auto_remove && container.host_ports().is_empty();
-        if let Some(inherited) = inherited.as_ref().filter(|_| !is_job) {
+        if !is_job && let Some(inherited) = &inherited {
             self.put(&container.id, inherited);
         }
         Ok(inherited)
