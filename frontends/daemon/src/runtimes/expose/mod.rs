@@ -158,7 +158,7 @@ impl Exposer {
         Some(self.report(&self.snapshot(self.engine.exposed().choices().ok()?, &listing), &listing, |_| true))
     }
 
-    /// Returns the situation as the background thread knows it, without contacting the runtimes.
+    /// Returns the snapshot as the background thread knows it, without contacting the runtimes.
     pub(crate) fn known_snapshot(&self) -> Option<HostSnapshot> {
         let listing = self.progress.lock().listing.clone()?;
         Some(self.snapshot(self.engine.exposed().choices().ok()?, &listing))
