@@ -62,6 +62,9 @@ impl Outage {
 
     pub(crate) fn hint(&self) -> &'static str {
         match self.cause {
+            Cause::Unreachable if self.is_refusal() && self.suggests_wrong_clock() => {
+                "renew this host's certificate, or check the clocks of the store's hosts"
+            }
             Cause::Unreachable if self.is_refusal() => {
                 "check this host's token, password or certificate, which must allow writing Trunkline's keys and, in \
                  Consul, sessions"

@@ -25,6 +25,11 @@ const AUTH_SETUP: &[&str] = &[
     "auth enable",
 ];
 
+/// On a busy machine, checking a password at etcd's default cost takes longer than the daemon waits.
+fn fast_login() -> EtcdOptions {
+    EtcdOptions { arguments: vec!["--bcrypt-cost=4".into()], ..EtcdOptions::default() }
+}
+
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
@@ -68,7 +73,7 @@ fn etcd_access_requires_valid_certificates_and_password() {
     let other = TestCa::new().unwrap();
     let server = ca.sign("server", &["192.168.56.5".parse().unwrap()]).unwrap();
     let client = ca.sign("hosts", &[]).unwrap();
-    let options = EtcdOptions { tls: Some(server), client_ca: Some(ca.path()), ..EtcdOptions::default() };
+    let options = EtcdOptions { tls: Some(server), client_ca: Some(ca.path()), ..fast_login() };
     let _etcd = EtcdServer::start_with(underlay.site(0), options).unwrap();
     let authority = ca.path();
     let cert = client.cert.clone();
@@ -142,9 +147,7 @@ fn assert_always_refused(daemon: &TestDaemon<'_>) {
 #[test]
 fn etcd_refusal_is_reported_until_the_credentials_work() {
     let underlay = Underlay::new(1);
-    // On a busy machine, checking a password at the default cost takes longer than the daemon waits.
-    let options = EtcdOptions { arguments: vec!["--bcrypt-cost=4".into()], ..EtcdOptions::default() };
-    let etcd = EtcdServer::start_with(underlay.site(0), options).unwrap();
+    let etcd = EtcdServer::start_with(underlay.site(0), fast_login()).unwrap();
     let etcdctl = |line: &str| etcd.ctl(&line.split(' ').collect::<Vec<_>>()).unwrap();
     for line in AUTH_SETUP {
         etcdctl(line);
@@ -204,4 +207,45 @@ fn consul_refusal_is_reported_until_the_token_has_the_policy_of_the_guide() {
         set_policy("update", policy).unwrap();
         until!(daemon.cli(["check"]).unwrap().success());
     }
+}
+
+/// Asserts that `store` is reported as refusing a missing, a foreign and an expired certificate, until it is replaced.
+fn assert_certificates_are_refused(host: &Host, store: &str, ca: &TestCa) {
+    let other = TestCa::new().unwrap();
+    let valid = ca.sign("valid", &[]).unwrap();
+    let rejected = [other.sign("foreign", &[]).unwrap(), ca.sign_expired("expired").unwrap()];
+
+    let authority = ca.path();
+    let anonymous = ["--store", store, "--store-ca", text(&authority), "--advertise", "eth0"];
+    assert_always_refused(&TestDaemon::start_with(host, &anonymous).unwrap());
+
+    for Certificate { cert, key } in &rejected {
+        let login = ["--store-cert", text(cert), "--store-key", text(key)];
+        let daemon = TestDaemon::start_with(host, &[anonymous.as_slice(), &login].concat()).unwrap();
+        assert_always_refused(&daemon);
+
+        fs::copy(&valid.key, key).unwrap();
+        fs::copy(&valid.cert, cert).unwrap();
+        until!(daemon.cli(["check"]).unwrap().success());
+    }
+}
+
+#[test]
+fn etcd_rejection_of_a_certificate_is_a_refusal() {
+    let underlay = Underlay::new(1);
+    let ca = TestCa::new().unwrap();
+    let server = ca.sign("server", &[underlay.site(0).address()]).unwrap();
+    let options = EtcdOptions { tls: Some(server), client_ca: Some(ca.path()), ..EtcdOptions::default() };
+    let _etcd = EtcdServer::start_with(underlay.site(0), options).unwrap();
+    assert_certificates_are_refused(&underlay.hosts[0], STORE, &ca);
+}
+
+#[test]
+fn consul_rejection_of_a_certificate_is_a_refusal() {
+    let underlay = Underlay::new(1);
+    let ca = TestCa::new().unwrap();
+    let server = ca.sign("server", &[underlay.site(0).address()]).unwrap();
+    let options = ConsulOptions { tls: Some((server, ca.path())), verify_clients: true, token: None };
+    let consul = ConsulServer::start_with(underlay.site(0), options).unwrap();
+    assert_certificates_are_refused(&underlay.hosts[0], &format!("consuls://{}", consul.address()), &ca);
 }

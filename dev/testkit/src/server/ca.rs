@@ -46,6 +46,15 @@ impl TestCa {
 
     /// Issues a server and client certificate with the common name `name`, valid for `addresses`.
     pub fn sign(&self, name: &str, addresses: &[IpAddr]) -> Result<Certificate, Error> {
+        self.sign_for_days(name, addresses, "2")
+    }
+
+    /// Issues a client certificate with the common name `name`, which expires in the second in which it is issued.
+    pub fn sign_expired(&self, name: &str) -> Result<Certificate, Error> {
+        self.sign_for_days(name, &[], "0")
+    }
+
+    fn sign_for_days(&self, name: &str, addresses: &[IpAddr], days: &str) -> Result<Certificate, Error> {
         let created = self.files(name);
         let ca = self.files("ca");
         let request = self.directory.path().join(format!("{name}.csr"));
@@ -59,7 +68,7 @@ impl TestCa {
         let arguments =
             ["req", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-subj", &subject];
         self.openssl(&[&arguments[..], &["-keyout", path_str(&created.key), "-out", path_str(&request)]].concat())?;
-        let arguments = ["x509", "-req", "-days", "2", "-in", path_str(&request), "-out", path_str(&created.cert)];
+        let arguments = ["x509", "-req", "-days", days, "-in", path_str(&request), "-out", path_str(&created.cert)];
         let signer = [
             "-CA",
             path_str(&ca.cert),

@@ -135,7 +135,9 @@ impl Protocol for Consul {
 
     async fn connect(&self, endpoint: &Endpoint) -> Result<Server, RequestError> {
         let server = Server::new(endpoint, &self.tls, self.token());
-        self.quorum_read(&server).await.map_err(|error| self.tls.hint(error))?;
+        if let Err(error) = self.quorum_read(&server).await {
+            return Err(self.tls.explain_disconnect(endpoint, error).await);
+        }
         Ok(server)
     }
 

@@ -118,6 +118,23 @@ impl Etcd {
         let key = self.prefix.strip(kv.key_str())?;
         Some(Entry { key, value: kv.value, revision: kv.mod_revision })
     }
+
+    /// Connects to `endpoint`, authenticates if there is a user, and checks that the server responds.
+    async fn log_in(&self, endpoint: &Endpoint) -> Result<Channel, RequestError> {
+        let mut channel = Channel::connect(&self.tls, endpoint).await?;
+        if let Some((user, password)) = &self.login {
+            let request = AuthenticateRequest { name: user.clone(), password: password.current() };
+            match channel.call::<AuthenticateResponse>(AUTHENTICATE, &request).await {
+                Ok(response) => channel.set_token(&response.token)?,
+                // Ignore the credentials if the server does not require them.
+                Err(Failure::Status(status)) if status.message.contains("authentication is not enabled") => {}
+                Err(failure) => return Err(request_error(failure)),
+            }
+        }
+
+        self.ping(&channel).await?;
+        Ok(channel)
+    }
 }
 
 impl Protocol for Etcd {
@@ -129,19 +146,10 @@ impl Protocol for Etcd {
         Capabilities { every_change: true, several_prefixes: true, min_ttl: Duration::from_secs(2) };
 
     async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, RequestError> {
-        let mut channel = Channel::connect(&self.tls, endpoint).await?;
-        if let Some((user, password)) = &self.login {
-            let request = AuthenticateRequest { name: user.clone(), password: password.current() };
-            match channel.call::<AuthenticateResponse>(AUTHENTICATE, &request).await {
-                Ok(response) => channel.set_token(&response.token)?,
-                // Ignore the credentials if the server does not require them.
-                Err(Failure::Status(status)) if status.message.contains("authentication is not enabled") => {}
-                Err(failure) => return Err(self.tls.hint(request_error(failure))),
-            }
+        match self.log_in(endpoint).await {
+            Ok(channel) => Ok(channel),
+            Err(error) => Err(self.tls.explain_disconnect(endpoint, error).await),
         }
-
-        self.ping(&channel).await.map_err(|error| self.tls.hint(error))?;
-        Ok(channel)
     }
 
     fn servers(&self) -> Option<Vec<Endpoint>> {

@@ -1,6 +1,6 @@
 //! TCP and TLS connections to store servers.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,9 @@ use crate::{Endpoint, Error, Options};
 
 /// System CA bundle paths: first for Debian, Alpine and Arch, then for Red Hat.
 const SYSTEM_CA_BUNDLES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+/// How long to wait after a handshake for the server to reject the client certificate.
+const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Optional TLS configuration. Certificate files are checked for changes on each new connection, so they can be rotated
 /// without a restart.
@@ -136,19 +139,25 @@ impl Tls {
         self.0.is_some()
     }
 
-    /// Adds a hint about the client certificate if a new TLS connection was closed. With TLS 1.3, the server rejects a
-    /// certificate only after the handshake, and its alert may be lost.
-    pub(crate) fn hint(&self, error: RequestError) -> RequestError {
-        match error {
-            RequestError::Lost(reason) | RequestError::Retryable(reason)
-                if self.is_enabled() && is_disconnect(&reason) =>
-            {
-                RequestError::Retryable(format!(
-                    "{reason} immediately after the TLS handshake (the server may have rejected the client certificate)"
-                ))
-            }
-            error => error,
+    /// Finds out why `endpoint` has closed a new TLS connection. Returns any other `error` unchanged.
+    ///
+    /// With TLS 1.3, a server rejects a client certificate only after the handshake. Writing the first request then
+    /// often fails before the server's alert is read, so this makes another connection that only reads.
+    pub(crate) async fn explain_disconnect(&self, endpoint: &Endpoint, error: RequestError) -> RequestError {
+        let (RequestError::Lost(reason) | RequestError::Retryable(reason)) = &error else { return error };
+        if !self.is_enabled() || !is_disconnect(reason) {
+            return error;
         }
+        let Ok(mut stream) = self.connect(endpoint).await else { return error };
+
+        let mut byte = [0];
+        let read = poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut ReadBuf::new(&mut byte)));
+        RequestError::Retryable(match timeout(ALERT_TIMEOUT, read).await {
+            Ok(Err(alert)) if alert.kind() == ErrorKind::InvalidData => format!("TLS: {alert}"),
+            _ => format!(
+                "{reason} immediately after the TLS handshake (the server may have rejected the client certificate)"
+            ),
+        })
     }
 
     /// Connects to `endpoint`. Errors state whether the TCP connection or the TLS handshake failed.
@@ -182,6 +191,7 @@ fn system_ca_bundle() -> PathBuf {
 }
 
 fn is_disconnect(reason: &str) -> bool {
+    let reason = reason.to_lowercase();
     ["closed", "reset", "broken pipe"].iter().any(|word| reason.contains(word))
 }
 

@@ -8,8 +8,16 @@ use super::RequestError;
 const MARK: &str = "access denied";
 
 /// The TLS alerts with which a server rejects a client certificate (RFC 8446 section 6.2), as rustls words them.
-const CERTIFICATE_ALERTS: [&str; 4] =
-    ["alert: BadCertificate", "alert: CertificateRequired", "alert: CertificateUnknown", "alert: UnknownCA"];
+const CERTIFICATE_ALERTS: [&str; 8] = [
+    "alert: AccessDenied",
+    "alert: BadCertificate",
+    "alert: CertificateExpired",
+    "alert: CertificateRequired",
+    "alert: CertificateRevoked",
+    "alert: CertificateUnknown",
+    "alert: UnknownCA",
+    "alert: UnsupportedCertificate",
+];
 
 /// Returns whether the text of an error says that etcd or Consul refused the token, password or client certificate.
 pub fn is_refusal(reason: &str) -> bool {
