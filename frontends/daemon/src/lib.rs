@@ -36,7 +36,7 @@ pub use http::serve::{Limits, Server};
 pub use routes::router;
 pub use runtimes::docker::client::Client as DockerClient;
 pub use runtimes::docker::configuration::configured_mac;
-pub use runtimes::docker::objects::{ContainerSummary, NetworkSummary};
+pub use runtimes::docker::objects::{ContainerSummary, HostConfig, NetworkSummary};
 pub use runtimes::relay::{RelayFlags, run_relay};
 pub use startup::failure::serve_startup_error;
 pub use startup::run;

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
+use ::daemon::HostConfig;
 use api::Method;
+use model::PublishedPorts;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -76,6 +78,11 @@ impl Container {
             config.mac_address = self.configured_mac(network).unwrap_or_default();
         }
         Ok(config)
+    }
+
+    /// Returns its configured port mappings, whether or not one of its networks publishes them.
+    pub(crate) fn port_mappings(&self) -> io::Result<Vec<PublishedPorts>> {
+        Ok(HostConfig::deserialize(&self.0["HostConfig"])?.published_ports())
     }
 
     fn configured_mac(&self, network: &str) -> Option<String> {

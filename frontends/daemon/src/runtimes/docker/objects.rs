@@ -217,9 +217,10 @@ pub(super) struct Health {
     pub(super) status: String,
 }
 
+/// The settings with which a container was created, apart from those of its image.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct HostConfig {
+pub struct HostConfig {
     pub(super) auto_remove: bool,
     pub(super) network_mode: String,
     #[serde(deserialize_with = "or_empty")]
@@ -256,7 +257,7 @@ impl HostConfig {
     }
 
     /// Returns the port mappings. See [`PublishedPorts::of_docker`].
-    pub(super) fn published_ports(&self) -> Vec<PublishedPorts> {
+    pub fn published_ports(&self) -> Vec<PublishedPorts> {
         published_ports(&self.port_bindings)
     }
 }

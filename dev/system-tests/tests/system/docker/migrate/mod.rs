@@ -110,6 +110,38 @@ fn network_without_a_gateway_keeps_its_first_address() {
 }
 
 #[test]
+fn port_mappings_that_take_effect_are_announced() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("network create -d macvlan -o parent=eth0 {POOL} lan"));
+    node.start_container("--net lan -p 127.0.0.1:5432:5432", "closed");
+    node.docker("create --name redirected --net lan -p 80:8080 busybox true");
+    node.start_container("--net lan -p 53:53/udp -p 8096 -p 192.168.1.10:81:82", "unchanged");
+
+    for command in ["network migrate --dry-run lan", "network migrate lan"] {
+        let output = node.daemon.cli(command.split(' ')).unwrap();
+        assert!(output.success(), "{output}");
+        assert!(output.stderr.contains("127.0.0.1:5432:5432"), "{output}");
+        assert!(output.stderr.contains("80:8080"), "{output}");
+        assert!(!output.stderr.contains("unchanged"), "{output}");
+    }
+}
+
+#[test]
+fn refusal_of_the_trial_network_has_only_the_drivers_code() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("network create -d macvlan -o parent=eth0 {POOL} lan"));
+    node.ok(&format!("network create {POOL} -o parent=eth0 -o macvlan_mode=private lan"));
+
+    let output = node.daemon.cli(["network", "migrate", "lan"]).unwrap();
+    assert_eq!(output.code(), Some(1), "{output}");
+    assert!(output.stderr.contains("[subnet_overlap]"), "{output}");
+    assert!(!output.stderr.contains("[runtime_unavailable]"), "{output}");
+    assert_eq!(driver(&node), "macvlan");
+}
+
+#[test]
 fn container_that_exits_without_its_network_gets_it_back() {
     let (host, router) = lan();
     let node = DockerHost::start(&host);

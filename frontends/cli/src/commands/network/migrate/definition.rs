@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ::daemon::NetworkSummary;
 use ipnet::IpNet;
-use model::{ErrorCode, NetworkSpec};
+use model::{ErrorCode, NetworkSpec, PublishedPorts};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -97,6 +97,17 @@ impl Definition {
     /// Returns whether containers have the parent's MAC address, so that none can be requested.
     pub(super) fn shares_mac(&self) -> bool {
         self.driver == "ipvlan" || self.option("macvlan_mode") == Some("passthru")
+    }
+
+    /// Returns whether a mapping, which Docker's driver ignores, can close or redirect a port under Trunkline's.
+    pub(super) fn is_affected_by(&self, mapping: &PublishedPorts) -> bool {
+        if self.internal || self.option("ipvlan_mode") == Some("l3s") {
+            return false;
+        }
+        match mapping.address {
+            Some(address) => !self.pools().any(|pool| pool.subnet.contains(&address)),
+            None => mapping.host != mapping.endpoint,
+        }
     }
 
     pub(super) fn compose_project(&self) -> Option<&String> {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::io;
 
 use ::daemon::{ContainerSummary, NetworkSummary};
-use model::{EndpointOptions, ErrorCode};
+use model::{EndpointOptions, ErrorCode, PublishedPorts};
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
@@ -24,12 +24,29 @@ pub(super) struct Member {
     /// Its state when it was inspected, such as `running`.
     status: String,
     pub(super) config: EndpointConfig,
+    ports: Vec<PublishedPorts>,
 }
 
 impl Member {
     /// Returns its name, state, IP addresses and MAC address, for a table.
     pub(super) fn row(&self) -> Vec<String> {
         vec![self.name.clone(), self.status.clone(), self.addresses().join(", "), self.config.mac_address.clone()]
+    }
+
+    /// Returns a warning if its port mappings will change what the LAN reaches at its address.
+    pub(super) fn port_warning(&self, definition: &Definition) -> Option<String> {
+        let affecting = self.ports.iter().filter(|mapping| definition.is_affected_by(mapping));
+        let mappings: Vec<String> = affecting.map(ToString::to_string).collect();
+        if mappings.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "container {}: unlike Docker's driver, Trunkline applies {} to the container's own address; hint: a \
+             mapping on an address such as 127.0.0.1 closes its port to the LAN, and any other redirects its first \
+             port, so remove those that you do not want",
+            self.name,
+            mappings.join(", ")
+        ))
     }
 
     fn addresses(&self) -> Vec<&str> {
@@ -84,7 +101,8 @@ pub(super) fn list(
         }
         members.retain(|member| member.id != summary.id);
         let config = pinned_config(&container, definition, &members).map_err(docker::failed(&inspect))?;
-        let member = Member { id: summary.id.clone(), name, status: container.status().to_owned(), config };
+        let ports = container.port_mappings().map_err(docker::failed(&inspect))?;
+        let member = Member { id: summary.id.clone(), name, status: container.status().to_owned(), config, ports };
         member.check_options()?;
         members.push(member);
     }

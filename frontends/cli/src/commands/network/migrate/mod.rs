@@ -50,10 +50,16 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     // From here on, Ctrl-C must not leave the trial network behind, or a container without its network.
     let signals = Signals::new().map_err(|source| Error::Process { operation: "handle signals".into(), source })?;
 
-    let prepared = with_progress("Checking the network", || prepare(args, session, &docker, &journal))?;
-    let Some(migration) = prepared else {
-        output::line(&format!("Network {} already uses Trunkline.", args.network))?;
-        return Ok(0);
+    let migration = match with_progress("Checking the network", || prepare(args, session, &docker, &journal)) {
+        Ok(Some(migration)) => migration,
+        Ok(None) => {
+            output::line(&format!("Network {} already uses Trunkline.", args.network))?;
+            return Ok(0);
+        }
+        Err(error) => {
+            print_error(&error);
+            return Ok(error.code());
+        }
     };
     if args.dry_run {
         print_summary(&migration, "Would migrate")?;
@@ -182,6 +188,9 @@ fn print_summary(Migration { definition, members, .. }: &Migration, verb: &str) 
     let containers = text::count(members.len(), "container");
     let driver = definition.driver_name(Driver::Trunkline);
     output::line(&format!("{verb} network {name} and {containers} to {driver}."))?;
+    for warning in members.iter().filter_map(|member| member.port_warning(definition)) {
+        output::warn(&warning);
+    }
     if let Some(project) = definition.compose_project() {
         output::warn(&format!(
             "Compose would create this network with Docker's driver again after `docker compose down`; hint: in \
