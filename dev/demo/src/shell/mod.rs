@@ -25,8 +25,8 @@ const VLANS: &str = "; 192.168.20.1 on VLAN 20, and 192.168.30.1 on VLAN 30
 
 const INSTRUCTIONS: &str = "
 Paste the README's examples, starting with `sudo trunkline expose --all`.
-Change machines with `goto NAME`. Leave with `exit`, which removes everything.
-The images are busybox and, on host1, stand-ins for jellyfin/jellyfin and paperless.
+Change machines with `goto NAME`, and edit with `vi`. Leave with `exit`, which removes everything.
+The images are busybox (also as alpine) and, on host1, stand-ins for jellyfin/jellyfin and paperless.
 There is no internet. A simulated host beyond the router answers pings to 1.1.1.1.";
 
 /// Boots the machines, installs `package` on the hosts, and runs shells until the user leaves or a signal arrives.
@@ -67,7 +67,9 @@ fn run_until_stopped(package: &Path, stop: &StopSignal) -> Result<(), Box<dyn st
 fn boot_all<'l>(lan: &'l Lan, package: &Path) -> Result<Vec<Machine<'l>>, Error> {
     let set_up_host = |machine: &Machine<'_>| {
         machine.install_package(package)?;
-        machine.start_docker()
+        machine.start_docker()?;
+        // The slides' commands use this image, whose shell and network tools are BusyBox too.
+        machine.ok("docker tag busybox alpine").map(drop)
     };
     let set_up_first_host = |machine: &Machine<'_>| {
         set_up_host(machine)?;

@@ -170,6 +170,7 @@ fn readme_examples_work_and_exit_removes_everything() {
 fn containers_are_interactive_and_closing_the_terminal_removes_everything() {
     let (mut demo, _) = Demo::start();
     assert_eq!(demo.try_run("goto nowhere"), None);
+    demo.run("vi --help");
 
     // Ctrl-C must end only the command.
     demo.press("sh -c 'echo started; exec sleep 999'\n");
@@ -177,7 +178,7 @@ fn containers_are_interactive_and_closing_the_terminal_removes_everything() {
     demo.press("\x03");
     demo.read_until_prompt();
 
-    demo.press("docker run -it busybox\n");
+    demo.press("docker run -it alpine\n");
     demo.read_until(" # ");
     demo.end(|_| None);
 }
