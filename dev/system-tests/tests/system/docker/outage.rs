@@ -142,7 +142,7 @@ fn docker_works_without_the_daemon_and_nothing_leaks() {
 
     // Docker boots, and cleans up after its crash, while the daemon hangs.
     node.dockerd.kill9().unwrap();
-    host.run("kill", ["-STOP", &node.daemon.pid().unwrap().to_string()]).unwrap();
+    host.run("busybox", ["kill", "-STOP", &node.daemon.pid().unwrap().to_string()]).unwrap();
     thread::scope(|scope| {
         let mut status = node.daemon.cli_command(["status"]);
         let status = scope.spawn(move || status.output().unwrap());
@@ -160,7 +160,7 @@ fn docker_works_without_the_daemon_and_nothing_leaks() {
     node.docker("network rm old");
     let pattern = format!("docker-relay .*{}", node.daemon.socket().display());
     let relay = host.run("pgrep", ["-f", &pattern]).unwrap().stdout;
-    host.run("kill", ["-KILL", relay.trim()]).unwrap();
+    host.run("busybox", ["kill", "-KILL", relay.trim()]).unwrap();
     until!(!host.output("pgrep", ["-f", &pattern]).unwrap().success());
 
     // The daemon reads this file as it starts, which now takes longer than Docker would wait for a silent one.

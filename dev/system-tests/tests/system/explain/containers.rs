@@ -46,7 +46,7 @@ fn every_replica_is_probed_also_from_a_docker_bridge() {
     expect(&node, "worker web:80", &["worker is running, but is not connected to any network"]);
     repair(&node, "worker web:80");
 
-    let signal = |name| host.run("kill", [name, node.dockerd.pid().unwrap().to_string().as_str()]).unwrap();
+    let signal = |name| host.run("busybox", ["kill", name, node.dockerd.pid().unwrap().to_string().as_str()]).unwrap();
     signal("-STOP");
     let output = node.daemon.cli(["explain", "worker", "web:80"]);
     signal("-CONT");

@@ -75,7 +75,8 @@ fn docker_egress_interface_is_covered_from_outside() {
         run_in(&db, "nft delete table ip t");
 
         // A firewall reload opens nothing, even before the daemon restores its table.
-        let signal = |name| bed.host.run("kill", [name, bed.daemon.pid().unwrap().to_string().as_str()]).unwrap();
+        let signal =
+            |name| bed.host.run("busybox", ["kill", name, bed.daemon.pid().unwrap().to_string().as_str()]).unwrap();
         signal("-STOP");
         let tables = ["bridge trunkline-docker-ports", "inet trunkline-docker-ports"];
         bed.host.run("nft", [tables.map(|table| format!("delete table {table};")).concat()]).unwrap();
