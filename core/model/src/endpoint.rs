@@ -342,11 +342,16 @@ impl Endpoint {
 
     /// Returns the port of the container's web page, if an option, [`Self::given_web_port`] or a label names it.
     pub fn web_port(&self) -> Option<WebPort> {
-        let options = UrlSettings { name: None, port: self.options.web_port, scheme: self.options.web_scheme };
-        match self.given_web_port.filter(|given| options.port.is_none_or(|port| port == given.port)) {
-            Some(given) => Some(WebPort { scheme: options.scheme.unwrap_or(given.scheme), ..given }),
-            None => options.or(self.url_labels()).web_port(),
+        match self.given_web_port.filter(|given| self.options.web_port.is_none_or(|port| port == given.port)) {
+            Some(given) => Some(WebPort { scheme: self.options.web_scheme.unwrap_or(given.scheme), ..given }),
+            None => self.configured_web_port(),
         }
+    }
+
+    /// Returns the web port that the container's own options or labels name.
+    pub fn configured_web_port(&self) -> Option<WebPort> {
+        let options = UrlSettings { name: None, port: self.options.web_port, scheme: self.options.web_scheme };
+        options.or(self.url_labels()).web_port()
     }
 
     /// Returns whether Docker has created the endpoint through the plugin.

@@ -21,6 +21,8 @@ const MAX_PREFIXES: usize = 256;
 pub struct Exposure {
     /// See [`on_own_addresses`].
     pub published: Vec<PublishedPorts>,
+    /// See [`lan_only_mapping`].
+    pub lan_only_mapping: Option<PublishedPorts>,
     /// See [`private`].
     pub private: Vec<(PortProtocol, RangeInclusive<u16>)>,
     /// The addresses of the other containers in its Compose project, for which the private ports are meant.
@@ -44,6 +46,7 @@ impl Exposure {
         let has_runtime = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime != Runtime::Cni);
         Self {
             published: on_own_addresses(network, endpoint),
+            lan_only_mapping: lan_only_mapping(endpoint),
             private: private(network, endpoint),
             project: BTreeSet::new(),
             filters_internet: network.settings.accept_ra && is_supported(network),
@@ -121,6 +124,17 @@ fn mappings(endpoint: &Endpoint) -> Vec<PublishedPorts> {
     web.into_iter().chain(endpoint.published.iter().copied().filter(|ports| Some(*ports) != web)).collect()
 }
 
+/// Returns the mapping of a web port that the container has kept from `trunkline expose`, unless its own settings ask
+/// for the same mapping.
+///
+/// An exposed address has no IPv6, so that URL was only for the LAN. If the mapping counted as published, moving a
+/// service to the network would open its page to the internet.
+pub fn lan_only_mapping(endpoint: &Endpoint) -> Option<PublishedPorts> {
+    let web = endpoint.web_port()?;
+    let is_requested = endpoint.configured_web_port() == Some(web) || endpoint.published.contains(&web.mapping());
+    if is_requested { None } else { Some(web.mapping()) }
+}
+
 /// Returns the container's port to which its URL leads, if it has one without a port number.
 pub fn web_port(network: &Network, endpoint: &Endpoint) -> Option<WebPort> {
     if !is_supported(network) {
@@ -146,7 +160,10 @@ pub fn private(network: &Network, endpoint: &Endpoint) -> Vec<(PortProtocol, Ran
     if !is_supported(network) {
         return Vec::new();
     }
-    outside_of(&Vec::from_iter(endpoint.ep_iface.addresses()), &mappings(endpoint))
+    let mut requested = mappings(endpoint);
+    let kept = lan_only_mapping(endpoint);
+    requested.retain(|ports| Some(*ports) != kept);
+    outside_of(&Vec::from_iter(endpoint.ep_iface.addresses()), &requested)
 }
 
 fn outside_of(lan: &[IpNet], published: &[PublishedPorts]) -> Vec<(PortProtocol, RangeInclusive<u16>)> {

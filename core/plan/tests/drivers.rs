@@ -110,6 +110,30 @@ fn macvlan_endpoint_renders_as_ip_commands() {
     );
 }
 
+#[test]
+fn web_port_kept_from_expose_opens_nothing_that_the_user_left_closed() {
+    let network = network("macvlan", "eth0", &[("192.168.1.0/24", None)], &[("accept_ra", "true")], false);
+    for (option, published, is_public, is_private) in [
+        (None, "", false, false),
+        (None, "8096:8096", false, false),
+        (None, "127.0.0.1:8096:8096", false, true),
+        (None, "80:8096", true, false),
+        (Some(8096), "", true, false),
+    ] {
+        let mut moved = endpoint(&network, Some("192.168.1.20/24"), None);
+        moved.given_web_port = Some(model::web::WebPort { port: 8096, scheme: model::web::Scheme::Http });
+        moved.options.web_port = option;
+        moved.published = published.split_whitespace().map(|ports| ports.parse().unwrap()).collect();
+
+        let exposure = plan::ports::Exposure::of(&network, &moved);
+        let table = plan::nft::ports::table(plan::LinkTag(7), &exposure, &plan::ports::Surroundings::default());
+        let rules = table.rules.as_str();
+        assert!(rules.contains("tcp dport 80 dnat ip6 to ip6 daddr : 8096"), "{rules}");
+        assert_eq!(rules.contains("proto-dst 80 accept"), is_public, "{published}: {rules}");
+        assert_eq!(rules.contains("dport 8096 goto private_port"), is_private, "{published}: {rules}");
+    }
+}
+
 /// All DNS servers share one address, so a host-specific next hop selects the local server.
 #[test]
 fn ipv6_dns_route_uses_host_specific_next_hop() {

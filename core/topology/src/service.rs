@@ -143,7 +143,8 @@ fn is_reachable(view: &EndpointView, listener: &SocketAddr) -> bool {
 fn open_ports(network: &NetworkView, view: &EndpointView) -> Vec<OpenPorts> {
     let has_policy = view.policy.as_ref().is_some_and(|policy| policy.ingress);
     let lan = if has_policy { Audience::Policy } else { Audience::Lan };
-    let published: Vec<_> = view.published.iter().map(|ports| (ports.protocol, ports.host_ports())).collect();
+    let requested = view.published.iter().filter(|ports| Some(**ports) != view.lan_only_mapping);
+    let published: Vec<_> = requested.map(|ports| (ports.protocol, ports.host_ports())).collect();
     if view.exposed.is_some() {
         return vec![OpenPorts { to: lan, ports: list(&published) }];
     }

@@ -291,6 +291,7 @@ pub(crate) mod tests {
             identity_unknown: false,
             exposed: None,
             web_port: None,
+            lan_only_mapping: None,
             private_ports: Vec::new(),
             not_ready: false,
             container: model::Container::default(),

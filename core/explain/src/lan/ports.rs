@@ -44,7 +44,8 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
         Step::failed(StepKind::Firewall, Cause::PortClosed, cx.place(site), summary)
     };
     let suffix = if protocol == PortProtocol::Udp { "/udp" } else { "" };
-    let publish = format!("To open it, publish it as \"{port}:{port}{suffix}\", and recreate {name}");
+    let asked = leg.flow.destination.port();
+    let publish = format!("To open it, publish it as \"{asked}:{port}{suffix}\", and recreate {name}");
     if block.location.contains("from_internet") {
         return Some(fail("to other networks over IPv6, because it is not published").with_fix(publish));
     }

@@ -29,6 +29,7 @@ fn endpoint(n: u8) -> EndpointView {
         identity_unknown: false,
         exposed: None,
         web_port: None,
+        lan_only_mapping: None,
         private_ports: Vec::new(),
         not_ready: false,
         network_id: NetworkId::from_entropy([9; 32]),

@@ -95,6 +95,9 @@ pub struct EndpointView {
     /// Published ports: on the host for an overlay, and on the endpoint's own addresses for macvlan and ipvlan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
+    /// The entry of `published` that is not for the internet, because it only keeps a URL from `trunkline expose`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lan_only_mapping: Option<PublishedPorts>,
     /// The container's ports that only its own project can reach, because they are published only on loopback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub private_ports: Vec<(PortProtocol, RangeInclusive<u16>)>,

@@ -79,7 +79,7 @@ fn filter(exposure: &Exposure) -> Text {
     }
 
     let mut public = Vec::new();
-    for ports in &exposure.published {
+    for ports in exposure.published.iter().filter(|ports| Some(**ports) != exposure.lan_only_mapping) {
         let rule = Text::new("meta l4proto ${protocol} ct original proto-dst ${ports} accept");
         public.push(rule.with("protocol", ports.protocol).with("ports", ports.host_ports()));
     }
