@@ -53,6 +53,8 @@ pub enum ServiceState {
     Unhealthy,
     /// It is exposed, and its runtime does not respond or has its socket off.
     Unknown,
+    /// It is running, but it has lost its URL, or that did not open in the latest check.
+    Warning,
     /// A finding names it.
     Problem,
 }

@@ -25,6 +25,7 @@ export interface Service {
     | "restarting"
     | "paused"
     | "unhealthy"
+    | "warning"
     | "unknown"
     | "problem";
   lan_name: string | null;

@@ -94,8 +94,8 @@ function networkItem(data: Network, index: number): NetworkItem {
 /** Returns the name in a service's URL, or else that of its container, as `trunkline status` does. */
 export const serviceTitle = ({ lan_name, name }: Service) => lan_name?.replace(/\.local$/, "") ?? name;
 
-/** Returns whether a service's runtime calls it faulty. */
-export const isFailing = ({ state }: Service) => ["restarting", "unhealthy", "exited"].includes(state);
+/** Returns whether a service's runtime calls it faulty, or `check` warns about its URL. */
+export const isFailing = ({ state }: Service) => ["restarting", "unhealthy", "exited", "warning"].includes(state);
 
 const isResting = (service?: Service) => service?.state === "stopped" || service?.state === "paused";
 

@@ -23,6 +23,7 @@ const STATES: Record<Service["state"], { health: Health; label: string }> = {
   unknown: { health: "warning", label: "Unknown" },
   not_ready: { health: "warning", label: "Not ready" },
   unnamed: { health: "warning", label: "No name" },
+  warning: { health: "warning", label: "Warning" },
   problem: { health: "down", label: "Problem" },
 };
 

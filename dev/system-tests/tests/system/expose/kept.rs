@@ -61,12 +61,21 @@ fn renamed_project_gets_advice_that_restores_its_url() {
 
     let report = wait_for("a warning", || Some(check(&server)).filter(|report| report.contains("url_lost")));
     assert!(!report.contains("No problems"), "{report}");
+    let status = server.node.ok("status");
+    assert!(status.contains("1 service with a warning"), "{status}");
     let explained = server.node.daemon.cli(["explain", "http://films.local"]).unwrap();
     assert!(explained.stdout.contains(&advice::command(&report, "--name")), "{explained}");
 
     advice::run(&server.node.daemon, &report, "--name");
     until!(server.resolve("films") == address);
     until!(!check(&server).contains("url_lost"));
+    until!(!server.node.ok("status").contains("warning"));
+
+    server.node.docker("rm -f new-films-1");
+    server.run("new-films-1", &in_project("new", ""));
+    until!(check(&server).contains("publish port 8096"));
+    let status = server.node.ok("status");
+    assert!(!status.contains("Health:      OK"), "{status}");
 }
 
 #[test]

@@ -62,6 +62,8 @@ fn reachable_means_that_a_page_opens() {
     let report = wait_for("four warnings", || {
         Some(output(&server, "check")).filter(|it| it.matches("page_failed").count() >= 4)
     });
+    let status = output(&server, "status");
+    assert!(status.contains("Health: 4 services with a warning"), "{status}");
     for (name, _, verdict, is_reported) in SERVICES {
         let url = format!("http://{name}.local");
         let explained = output(&server, &format!("explain {url}"));

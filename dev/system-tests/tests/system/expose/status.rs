@@ -93,3 +93,18 @@ fn crash_loop_is_reported_while_its_container_runs() {
     assert!(report.contains("keeps exiting"), "{report}");
     assert!(!report.contains("may still be starting"), "{report}");
 }
+
+#[test]
+fn crashed_service_is_reported_with_its_url() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    let script = "trap 'exit 3' USR1; sleep 9999 & wait";
+    let line = "run -d --name web -p 8080:80 busybox sh -c";
+    assert!(server.node.dockerd.docker(line.split(' ').chain([script])).unwrap().success());
+    server.node.ok("expose --all");
+
+    server.node.docker("kill --signal USR1 web");
+    until!(server.node.ok("status").contains("1 service exited"));
+    let report = server.node.ok("check");
+    assert!(report.contains("http://web.local does not open"), "{report}");
+}

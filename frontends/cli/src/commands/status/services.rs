@@ -76,7 +76,7 @@ fn row(cells: &[Cell], widths: &[usize]) -> Line {
     line
 }
 
-/// Describes the services that their runtimes call faulty or say nothing about, if there are any.
+/// Describes the services that their runtimes call faulty or say nothing about, and those with a warning about a URL.
 pub(super) fn trouble(services: &[Service]) -> Option<String> {
     let mut parts = Vec::new();
     for state in [ServiceState::Restarting, ServiceState::Unhealthy, ServiceState::Exited, ServiceState::Unknown] {
@@ -84,6 +84,11 @@ pub(super) fn trouble(services: &[Service]) -> Option<String> {
         if count > 0 {
             parts.push(format!("{} {}", output::count(count, "service"), describe(state).1));
         }
+    }
+
+    let warned = services.iter().filter(|service| service.state == ServiceState::Warning).count();
+    if warned > 0 {
+        parts.push(format!("{} with a warning (run `trunkline check`)", output::count(warned, "service")));
     }
     (!parts.is_empty()).then(|| parts.join(", "))
 }
@@ -99,6 +104,7 @@ fn describe(state: ServiceState) -> (Tone, &'static str) {
         ServiceState::Paused => (Tone::Dim, "paused"),
         ServiceState::Unhealthy => (Tone::Warning, "unhealthy"),
         ServiceState::Unknown => (Tone::Warning, "unknown"),
+        ServiceState::Warning => (Tone::Warning, "warning"),
         ServiceState::Problem => (Tone::Bad, "problem"),
     }
 }

@@ -162,7 +162,7 @@ impl Work {
     fn due(app: &App, test: &Test, tick: u64) -> Option<Self> {
         let diagnosis = app.engine.diagnosis();
         let mut suspects = diagnosis.suspects(test.name);
-        // A warning can be permanent, and only `check` shows it, so it must not keep an idle host busy.
+        // A warning can be permanent, so retesting it would keep an idle host busy. The next `check` does that.
         suspects.retain(|subject| {
             diagnosis.faults_of(test.name, subject).first().is_none_or(|fault| !fault.finding.code.is_warning())
         });

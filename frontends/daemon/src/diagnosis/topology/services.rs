@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use expose::view::{ExposeReport, ExposeState};
 use kernel::Namespace;
-use model::DriverKind;
 use model::view::{KeptFor, NetworkView};
+use model::{DriverKind, FindingCode};
 use topology::{Inventory, Service, ServiceState};
 
 use super::report;
@@ -47,6 +47,7 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
         }
     }
     services.extend(detached.into_values());
+    mark_url_warnings(app, exposed.as_ref(), &mut services);
 
     if !services.is_empty() {
         let states = app.topology.states.get(version, || (read_states(app, &services), STATES_LIFETIME));
@@ -55,6 +56,27 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
         }
     }
     services
+}
+
+/// Marks the running services whose URL `check` warns about. The views omit warnings, so they would look healthy.
+fn mark_url_warnings(app: &App, exposed: Option<&ExposeReport>, services: &mut Vec<Service>) {
+    let mut findings = app.engine.diagnosis().findings();
+    findings.retain(|finding| matches!(finding.code, FindingCode::PageFailed | FindingCode::ExposeBlocked));
+    let lost = exposed.map(|report| report.lost.as_slice()).unwrap_or_default();
+
+    for service in services.iter_mut().filter(|service| service.state == ServiceState::Running) {
+        let has_lost_url = lost.iter().any(|url| url.container == service.name);
+        if has_lost_url || findings.iter().any(|finding| finding.name == service.name) {
+            service.state = ServiceState::Warning;
+        }
+    }
+
+    // A service that no longer publishes a port has lost its address too, so nothing else lists it.
+    for url in lost {
+        if services.iter().all(|service| service.name != url.container) {
+            services.push(Service::detached(url.container.clone(), ServiceState::Warning));
+        }
+    }
 }
 
 /// Marks the exposed addresses whose containers are not running. A cluster has no list of services to show that.

@@ -89,10 +89,15 @@ impl Listed {
         match self.summary.state.as_str() {
             _ if self.is_restarting() => Some(ServiceState::Restarting),
             "paused" => Some(ServiceState::Paused),
-            "exited" | "stopped" | "dead" if !is_orderly => Some(ServiceState::Exited),
+            "exited" | "stopped" | "dead" if !is_orderly || self.ran_out_of_memory() => Some(ServiceState::Exited),
             "running" if self.is_unhealthy() => Some(ServiceState::Unhealthy),
             _ => None,
         }
+    }
+
+    /// Returns whether the kernel killed the container, which then has the same exit code as after `docker kill`.
+    fn ran_out_of_memory(&self) -> bool {
+        self.summary.status.contains("(137)") && self.inspect().is_some_and(|details| details.state.oom_killed)
     }
 
     pub(crate) fn is_unhealthy(&self) -> bool {
@@ -134,5 +139,40 @@ impl Listed {
     /// Returns `None` if the container has been removed or is being started, in which case it has nothing to report.
     fn inspect(&self) -> Option<ContainerDetails> {
         Client::new(self.socket.clone()).container(self.id()).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::os::unix::net::UnixListener;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn respond_once(listener: &UnixListener, body: &str) {
+        let (mut stream, _) = listener.accept().unwrap();
+        for line in BufReader::new(&stream).lines() {
+            if line.unwrap().is_empty() {
+                break;
+            }
+        }
+        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    }
+
+    #[test]
+    fn killed_container_has_crashed_only_if_it_ran_out_of_memory() {
+        for (oom_killed, expected) in [(true, Some(ServiceState::Exited)), (false, None)] {
+            let directory = tempfile::tempdir().unwrap();
+            let socket = directory.path().join("docker.sock");
+            let listener = UnixListener::bind(&socket).unwrap();
+            let details = json!({ "State": { "OOMKilled": oom_killed } }).to_string();
+            std::thread::spawn(move || respond_once(&listener, &details));
+
+            let summary = json!({ "Id": "1", "State": "exited", "Status": "Exited (137) 2 minutes ago" });
+            let listed = Listed { runtime: Runtime::Docker, summary: serde_json::from_value(summary).unwrap(), socket };
+            assert_eq!(listed.unusual_state(), expected);
+        }
     }
 }
