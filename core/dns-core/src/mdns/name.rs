@@ -9,7 +9,7 @@ use packet::UdpFrame;
 use super::Sender;
 use super::claims::Claim;
 use super::message::{self, Question, Received, TTL};
-use super::outbox::Outbox;
+use super::outbox::{IPV4, IPV6, Outbox};
 
 const PROBES: u8 = 3;
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -135,7 +135,7 @@ impl Name {
         match self.state {
             State::Probing(_) if now < self.next_probe => return,
             State::Probing(sent) if sent < PROBES => {
-                outbox.multicast(&self.sender(), message::probe(&self.label, &self.claim.addresses));
+                self.probe(outbox);
                 self.state = State::Probing(sent + 1);
                 self.next_probe = now + PROBE_INTERVAL;
                 return;
@@ -151,15 +151,42 @@ impl Name {
         if self.impostor.is_some_and(|(_, expiry)| expiry <= now) {
             self.impostor = None;
         }
-        for family in 0..self.multicasts.len() {
+        for family in [IPV4, IPV6] {
             if self.multicasts[family].due.is_some_and(|due| due <= now) {
                 self.multicast(family, now, outbox);
             }
         }
     }
 
+    /// Returns whether the addresses are multicast in `family` even if no client has asked for them.
+    ///
+    /// A responder in the container starts at about the time of the probes and announcements, and listens for a moment
+    /// before its first probe reveals it. If Avahi then hears its name with an address that it lacks, such as a
+    /// replica's, it renames itself (`incoming_probe` and `handle_conflict` in avahi-core/server.c). It hears only the
+    /// IPv6 multicasts (see [`Self::sender`]), so those are left out if IPv4 can carry the addresses instead. They
+    /// resume once a client may have cached an answer that it got over IPv6.
+    fn volunteers_addresses(&self, family: usize) -> bool {
+        let Some(own_ipv4) = self.claim.sender.addresses[IPV4] else { return true };
+        let has_other_addresses = self.claim.addresses.iter().any(|address| *address != own_ipv4);
+        family == IPV4 || !has_other_addresses || self.multicasts[IPV6].last.is_some()
+    }
+
+    fn probe(&self, outbox: &mut Outbox) {
+        for family in [IPV4, IPV6] {
+            // Without addresses, a probe is an ordinary query, which a device that has the name still answers.
+            let proposed = if self.volunteers_addresses(family) { &self.claim.addresses } else { &BTreeSet::new() };
+            if let Some(probe) = message::probe(&self.label, proposed) {
+                outbox.multicast_in(family, &self.sender(), &probe);
+            }
+        }
+    }
+
     fn announce(&mut self, now: Duration) {
-        for multicasts in &mut self.multicasts {
+        for family in [IPV4, IPV6] {
+            if !self.volunteers_addresses(family) {
+                continue;
+            }
+            let multicasts = &mut self.multicasts[family];
             multicasts.announcements = ANNOUNCEMENTS;
             multicasts.schedule(now, MULTICAST_INTERVAL);
         }
@@ -185,7 +212,7 @@ impl Name {
     fn sender(&self) -> Sender {
         let mut sender = self.claim.sender;
         if self.has_responder {
-            sender.addresses[1] = None;
+            sender.addresses[IPV6] = None;
         }
         sender
     }

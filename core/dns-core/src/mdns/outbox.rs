@@ -12,6 +12,10 @@ use packet::UdpFrame;
 /// The groups, in the order of the families in [`Sender::addresses`].
 pub(super) const GROUPS: [IpAddr; 2] = [IpAddr::V4(GROUP_IPV4), IpAddr::V6(GROUP_IPV6)];
 
+/// The index of each family in [`GROUPS`].
+pub(super) const IPV4: usize = 0;
+pub(super) const IPV6: usize = 1;
+
 /// Proves to old clients that a packet has passed no router (RFC 6762 section 11).
 const HOP_LIMIT: u8 = 255;
 

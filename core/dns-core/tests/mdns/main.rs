@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod fixture;
+mod own_responder;
 mod resolving;
 
 use std::collections::BTreeMap;

@@ -52,6 +52,35 @@ fn image_with_its_own_responder_keeps_its_name_in_either_order() {
 }
 
 #[test]
+fn responder_that_starts_during_the_probes_keeps_its_name() {
+    // This address loses the tie-break against the one in Trunkline's probes (RFC 6762 section 8.2).
+    publish_while_avahi_starts("fd00:1::77");
+}
+
+#[test]
+fn responder_that_starts_during_the_announcements_keeps_its_name() {
+    // This address wins the tie-break, so only an announcement can cause a conflict.
+    publish_while_avahi_starts("fd00:1::7777");
+}
+
+/// Publishes a container's name while its Avahi starts with `own_address` in place of the assigned IPv6 address.
+fn publish_while_avahi_starts(own_address: &str) {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "lan", &LAN.replace("mdns=true", "mdns=false"));
+        let (container, _, ipv6) = start(bed, "hub", "--hostname=hub");
+        container.ip(&format!("address add {own_address}/64 dev eth0 nodad"));
+        container.ip(&format!("address delete {ipv6}/64 dev eth0"));
+
+        let own = Avahi::start_during(&container.netns.path(), "hub", || {
+            bed.trunkline("network update -o mdns=true lan").unwrap();
+            await_names(bed, "hub", "hub.local");
+        });
+        own.assert_undisturbed();
+        assert_eq!(names(bed, "hub"), "hub.local");
+    });
+}
+
+#[test]
 fn replicas_share_a_name_and_another_project_waits_for_it() {
     Testbed::run(Runtime::Docker, |bed| {
         create_network(bed, "lan", LAN);
