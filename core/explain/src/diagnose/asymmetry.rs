@@ -41,7 +41,8 @@ pub(super) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {
             true
         }
         Some(Cause::PacketLost | Cause::FirewallDrop | Cause::KernelDrop | Cause::NoRoute) => {
-            !leg.trail.is_empty() && symptom.place.container.is_none()
+            // This includes a reply that was never sent, because the host ignores ARP requests on the other interface.
+            symptom.place.container.is_none()
         }
         _ => false,
     };

@@ -19,7 +19,7 @@ use crate::path::path_mtu::{self, Discovery};
 use crate::path::{DNS_PORT, tap};
 
 /// The time between repetitions of a datagram.
-const REPEAT: Duration = Duration::from_millis(300);
+pub(super) const REPEAT: Duration = Duration::from_millis(300);
 /// The time that a TCP peer gets to acknowledge the FIN, which allows for a delayed ACK and a retransmission.
 const ACK_WAIT: Duration = Duration::from_millis(1000);
 /// The time between the packets of a sample, which keeps them from filling a queue.

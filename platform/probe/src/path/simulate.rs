@@ -18,6 +18,7 @@ use packet::Envelope;
 use crate::path::decode::Decoder;
 use crate::path::filter::Select;
 use crate::path::links;
+use crate::path::sending::REPEAT;
 use crate::path::tap::Tap;
 
 const HOP_LIMIT: u8 = 64;
@@ -64,30 +65,46 @@ pub(crate) fn receive(flow: &Flow, sibling: Option<&Sibling>, is_unused: bool, l
 
     let tap = Tap::open(link.index, Decoder { select: Select::Probe(flow.mark), protocol: flow.protocol })?;
     let (socket, index) = sibling.map_or((&tap.socket, link.index), |sibling| (&sibling.socket, sibling.index));
-    if is_unused && let Some(frame) = introduction(&link, &envelope) {
-        // The request reports any error.
-        let _ = socket.send(index, &frame);
-    }
-    if let Err(error) = socket.send(index, &request) {
-        return Ok(Outcome::Error(error.to_string()));
-    }
 
+    // One reply can vanish without a trace: if the kernel has already sent its last ARP request for a silent next hop,
+    // it queues the reply, and soon discards it with the neighbor entry. Repeat the request like that of a real probe,
+    // so that the kernel starts over while the watch can see it.
     let deadline = Instant::now() + limit;
-    let mut response = None;
-    while response.is_none() && Instant::now() < deadline {
-        response = tap.read_until(deadline).into_iter().find(|seen| seen.outgoing && seen.class != Class::Request);
-    }
+    let response = loop {
+        if is_unused && let Some(frame) = introduction(&link, &envelope) {
+            // The request reports any error.
+            let _ = socket.send(index, &frame);
+        }
+        if let Err(error) = socket.send(index, &request) {
+            return Ok(Outcome::Error(error.to_string()));
+        }
+
+        let response = await_response(&tap, deadline.min(Instant::now() + REPEAT));
+        if response.is_some() || Instant::now() >= deadline {
+            break response;
+        }
+    };
 
     // Without a connection, a stateful firewall would drop the reset, and its trace would blame that rule.
-    if flow.protocol == Protocol::Tcp && response.as_ref().is_some_and(|seen| seen.class == Class::Reply) {
+    if flow.protocol == Protocol::Tcp && response == Some(Class::Reply) {
         // Remove the half-open connection. The SYN has consumed one sequence number.
         let _ = socket.send(index, &envelope.tcp_reset(ports, u32::from(SEQUENCE) + 1));
     }
-    Ok(match response.map(|seen| seen.class) {
+    Ok(match response {
         Some(Class::Reply) => Outcome::Completed,
         Some(_) => Outcome::Refused,
         None => Outcome::Silent,
     })
+}
+
+/// Returns the kind of the container's first response. Reads `tap` at least once, even after `deadline`.
+fn await_response(tap: &Tap, deadline: Instant) -> Option<Class> {
+    loop {
+        let response = tap.read_until(deadline).into_iter().find(|seen| seen.outgoing && seen.class != Class::Request);
+        if response.is_some() || Instant::now() >= deadline {
+            return response.map(|seen| seen.class);
+        }
+    }
 }
 
 /// Returns a solicitation from which the container learns where to send its reply (RFC 4861 section 7.2.3).

@@ -80,6 +80,18 @@ fn second_network_that_takes_the_default_route_is_named() {
     let pid = node.docker("inspect -f {{.State.Pid}} camera");
     host.run("nsenter", format!("-t {pid} -n ip rule add priority 100 lookup main").split(' ')).unwrap();
     assert!(!is_reachable());
-    advice::follow(&node.daemon, &expect(&node, "10.20.0.5 camera", "asymmetric_route"));
+    let fix = expect(&node, "10.20.0.5 camera", "asymmetric_route");
+
+    // The host has no route to the camera's LAN address, so it ignores the ARP requests for the bridge's gateway. A
+    // reply that waits for the last of them vanishes without a trace if the kernel then removes the neighbor entry.
+    // To get that effect without the timing, turn two of three requests into messages that cause no reply.
+    let lossy = "add table ip lossy; add chain ip lossy input { type filter hook input priority 0; }; \
+                 add rule ip lossy input ip saddr 10.20.0.5 numgen inc mod 3 != 2 icmp type set echo-reply";
+    host.run("nsenter", ["-t", &pid, "-n", "nft", lossy]).unwrap();
+    host.run("nsenter", format!("-t {pid} -n ip neigh flush all").split(' ')).unwrap();
+    assert_eq!(expect(&node, "10.20.0.5 camera", "asymmetric_route"), fix);
+    host.run("nsenter", ["-t", &pid, "-n", "nft", "delete table ip lossy"]).unwrap();
+
+    advice::follow(&node.daemon, &fix);
     until!(is_reachable());
 }
