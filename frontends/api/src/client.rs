@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::ErrorCode;
@@ -52,7 +53,7 @@ pub fn request(stream: UnixStream, method: &Method, path: &str, body: &[u8]) -> 
 #[derive(Debug)]
 pub struct Client {
     socket: PathBuf,
-    stream: UnixStream,
+    stream: Arc<UnixStream>,
     needs_heartbeat: bool,
 }
 
@@ -78,7 +79,6 @@ impl Client {
     /// # Errors
     /// Fails if the connection is lost, the daemon returns an error, or its response is invalid.
     pub fn send<T: DeserializeOwned>(&mut self, call: &Call<T>) -> Result<T, ClientError> {
-        self.reconnect_if_closed()?;
         let mut response = self.request(call)?;
         let status = response.status;
 
@@ -107,7 +107,6 @@ impl Client {
         mut on_value: impl FnMut(T) -> bool,
     ) -> Result<(), ClientError> {
         let deadline = limit.map(|limit| Instant::now() + limit);
-        self.reconnect_if_closed()?;
         let mut response = self.request(call)?;
         if !(200..300).contains(&response.status) {
             let mut body = Vec::new();
@@ -139,17 +138,21 @@ impl Client {
         }
     }
 
-    /// Reconnects if the connection was closed after the last response or by the daemon's idle timeout.
-    fn reconnect_if_closed(&mut self) -> Result<(), ClientError> {
+    /// Sends a request and reads the response's headers, on a new connection if the last one was closed.
+    fn request<T>(&mut self, call: &Call<T>) -> Result<Response<Connection>, ClientError> {
         if !is_open(&self.stream) {
             self.stream = open(&self.socket)?;
         }
-        Ok(())
-    }
 
-    fn request<T>(&self, call: &Call<T>) -> Result<Response<Connection<'_>>, ClientError> {
-        let connection = Connection::new(&self.stream, self.needs_heartbeat.then_some(&self.socket));
-        match http::exchange(connection, &call.method, &call.path, &call.body) {
+        let mut result = self.exchange(call);
+        // The daemon's idle timeout can close the connection just after the check above. The daemon has then not read
+        // the request, so it is safe to repeat even one that changes something.
+        if result.as_ref().is_err_and(is_unread) {
+            self.stream = open(&self.socket)?;
+            result = self.exchange(call);
+        }
+
+        match result {
             Ok(response) => Ok(response),
             Err(error) if error.kind() == ErrorKind::TimedOut => {
                 // A late response must not be taken for that of the next request.
@@ -160,13 +163,27 @@ impl Client {
         }
     }
 
+    fn exchange<T>(&self, call: &Call<T>) -> io::Result<Response<Connection>> {
+        let connection = Connection::new(Arc::clone(&self.stream), self.needs_heartbeat.then(|| self.socket.clone()));
+        http::exchange(connection, &call.method, &call.path, &call.body)
+    }
+
     fn connection_lost(&self, error: &io::Error) -> ClientError {
         ClientError::ConnectionLost { socket: self.socket.clone(), reason: error.to_string() }
     }
 }
 
-fn open(socket: &Path) -> Result<UnixStream, ClientError> {
-    UnixStream::connect(socket).map_err(|source| ClientError::Unreachable { socket: socket.into(), source })
+fn open(socket: &Path) -> Result<Arc<UnixStream>, ClientError> {
+    let stream = UnixStream::connect(socket);
+    stream.map(Arc::new).map_err(|source| ClientError::Unreachable { socket: socket.into(), source })
+}
+
+/// Returns whether `error` proves that the daemon closed the connection before it had read the whole request.
+///
+/// Unlike TCP, a Unix socket is reset only if its peer leaves data unread (`unix_release_sock` in net/unix/af_unix.c).
+/// A daemon that dies while it handles a request causes an end of file instead.
+fn is_unread(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
 }
 
 /// Returns whether the connection is still open and has no unexpected input pending.
