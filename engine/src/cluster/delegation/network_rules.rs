@@ -28,19 +28,13 @@ impl Review<'_> {
         let Ok(old) = validate::network(key, &stored.value) else { return Ok(false) };
         let Some(new) = new else {
             if !old.in_delete {
-                // The network is not marked `in_delete`, so another host can attach after `may_remove` has listed the
-                // endpoints. Every attach rewrites this key, so reading it makes the commit fail in that case.
-                self.before(LAST_WRITE)?;
+                // Until the network is marked `in_delete`, other hosts can still attach.
+                self.conflict_with_attaches()?;
             }
             return self.may_remove(&old);
         };
         if fixed_difference(&old, &new).is_some() || old.vni != new.vni || !self.fits(&new, Some(&old))? {
             return Ok(false);
-        }
-        if old.name != new.name || old.settings != new.settings || old.history != new.history {
-            // These changes require that no other host has endpoints, but the listing that shows this cannot be a
-            // condition of the transaction. Depend on this key instead, which every attach rewrites.
-            self.before(LAST_WRITE)?;
         }
 
         // Undo the changes that are allowed while other hosts use the network, and see whether any remain.
@@ -68,7 +62,20 @@ impl Review<'_> {
         if rest == old {
             return Ok(true);
         }
-        Ok(self.has_created(&old) && !self.has_other_endpoints(&old.id)? && !self.has_other_holds(&old.id)?)
+        if !self.has_created(&old) {
+            return Ok(false);
+        }
+        self.conflict_with_attaches()?;
+        Ok(!self.has_other_endpoints(&old.id)? && !self.has_other_holds(&old.id)?)
+    }
+
+    /// Restarts the review if any host attaches before the commit. Call this before listing endpoints or claims.
+    ///
+    /// A listing cannot be a condition of a transaction, so a network that it shows as unused could be in use when the
+    /// change commits. The transaction depends on a key that every attach rewrites instead.
+    fn conflict_with_attaches(&mut self) -> Result<(), Error> {
+        self.before(LAST_WRITE)?;
+        Ok(())
     }
 
     /// Checks a change to the key of a network's name or VNI, which must agree with the network's record.
@@ -155,6 +162,7 @@ impl Review<'_> {
     }
 
     fn has_claims(&mut self, subnet: &Subnet) -> Verdict {
+        self.conflict_with_attaches()?;
         let claims = self.list(schema::CLAIMS)?;
         Ok(claims
             .iter()
@@ -167,6 +175,7 @@ impl Review<'_> {
     /// Another host's hold normally counts, but not while the name is still the one generated from Docker's network ID.
     /// Docker's stopped containers find the network by ID, so a rename does not affect them.
     fn may_rename(&mut self, network: &Network) -> Verdict {
+        self.conflict_with_attaches()?;
         let docker_id = network.labels.get(&model::Runtime::Docker.network_label());
         let is_unnamed = docker_id.is_some_and(|id| runtimes::generated_name(id) == network.name.as_str());
         Ok(!self.has_other_endpoints(&network.id)? && (is_unnamed || !self.has_other_holds(&network.id)?))

@@ -200,6 +200,44 @@ fn rename_loses_to_a_concurrent_attach() {
 }
 
 #[test]
+fn new_label_or_gateway_loses_to_a_concurrent_attach() {
+    let edits: [fn(&mut Network); 2] = [
+        |network| network.labels = [("tier".into(), "public".into())].into(),
+        |network| network.subnets[0].gateway = Some([10, 8, 0, 99].into()),
+    ];
+    for edit in edits {
+        let cluster = Cluster::new(&[]);
+        let own = cluster.second_network();
+        assert!(cluster.allows(&schema::put_network(&own, None)));
+        assert!(cluster.allows(&replace(&own, edit)));
+
+        let victim = cluster.endpoint(&own, 1, 10);
+        let attach = Txn::new().put(schema::endpoint_key(&victim), schema::json(&victim)).put(LAST_WRITE, "1");
+        let store = Race(Mutex::new(Some(attach))).wrap(Arc::clone(&cluster.store));
+        let outcome = commit_for(&*store, &host(2), &replace(&own, |_| ()), &Mutex::default());
+        assert!(matches!(outcome, Err(Error::Denied(_))), "{outcome:?}");
+    }
+}
+
+#[test]
+fn dropping_a_learned_subnet_loses_to_a_concurrent_attach() {
+    let mut cluster = Cluster::with_driver("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
+    let drop_subnet = replace(&cluster.network, |_| ());
+    let learned = model::Subnet { learned: true, ..model::Subnet::bare("200.0.0.0/24".parse().unwrap()) };
+    cluster.network.subnets.insert(0, learned);
+    let add_subnet = replace(&cluster.network, |_| ());
+    cluster.store.commit(add_subnet.clone()).unwrap();
+    assert!(cluster.allows(&drop_subnet));
+    cluster.store.commit(add_subnet).unwrap();
+
+    let claim = schema::claim_key(&cluster.network, [200, 0, 0, 10].into());
+    let attach = Txn::new().put(claim, Claim::new(&host(1)).value()).put(LAST_WRITE, "1");
+    let store = Race(Mutex::new(Some(attach))).wrap(Arc::clone(&cluster.store));
+    let outcome = commit_for(&*store, &host(2), &drop_subnet, &Mutex::default());
+    assert!(matches!(outcome, Err(Error::Denied(_))), "{outcome:?}");
+}
+
+#[test]
 fn client_cannot_take_over_a_dhcp_network_by_adding_a_subnet() {
     let cluster = Cluster::with_driver("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
     let mut learned = model::Subnet { learned: true, ..model::Subnet::bare("200.0.0.0/24".parse().unwrap()) };
