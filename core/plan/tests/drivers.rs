@@ -2,89 +2,16 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod records;
+
 use std::collections::BTreeMap;
 
-use model::{
-    Attachment, Endpoint, EndpointInterface, LinkName, NamespaceId, Network, NetworkId, NetworkSpec, Parent,
-    ProvisionedKind, ProvisionedLink, Timestamp,
-};
+use model::{Endpoint, LinkName, Network, NetworkId, Parent, ProvisionedKind, ProvisionedLink};
 use trunkline_plan as plan;
 use trunkline_plan::parent::{HostLinks, Tenant, check_link, check_nic, check_sharing, choose, may_be_nic};
 use trunkline_plan::{Hardware, LinkInfo, ObservedKind, ObservedLink, Op};
 
-fn network(
-    driver: &str,
-    parent: &str,
-    subnets: &[(&str, Option<&str>)],
-    options: &[(&str, &str)],
-    internal: bool,
-) -> Network {
-    let spec = NetworkSpec {
-        name: "net1".into(),
-        driver: driver.into(),
-        subnets: subnets.iter().map(|(s, _)| (*s).to_owned()).collect(),
-        gateways: subnets.iter().filter_map(|(_, g)| g.map(str::to_owned)).collect(),
-        options: options.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
-        internal,
-        ..NetworkSpec::default()
-    };
-    let resolved = spec.resolve().unwrap();
-    Network {
-        schema: 1,
-        id: NetworkId::from_entropy([7; 32]),
-        name: resolved.name,
-        parent: parent.parse().ok(),
-        settings: resolved.settings,
-        subnets: resolved.subnets,
-        labels: BTreeMap::new(),
-        options: BTreeMap::new(),
-        requires: Vec::new(),
-        client: None,
-        history: Default::default(),
-        vni: resolved.vni,
-        in_delete: false,
-        created: Timestamp(0),
-    }
-}
-
-fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
-    let namespace = NamespaceId { device: 4, inode: 5, boot: "b".into(), user: None };
-    Endpoint {
-        schema: 1,
-        id: model::EndpointId::from_entropy([9; 32]),
-        name: "e1".to_owned().try_into().unwrap(),
-        network: network.id.clone(),
-        ep_iface: EndpointInterface {
-            addr: v4.map(|a| a.parse().unwrap()),
-            addrv6: v6.map(|a| a.parse().unwrap()),
-            secondary: Vec::new(),
-            mac: Some("02:42:c0:a8:01:14".parse().unwrap()),
-        },
-        host: model::HostId::from_entropy([1; 32]),
-        locator: None,
-        egress: Vec::new(),
-        attachment: Attachment { path: "/proc/1/ns/net".into(), namespace, process: None, sandbox: None },
-        owner: None,
-        ifname: None,
-        routes: None,
-        namespace_routes: Vec::new(),
-        route_priority: 0,
-        options: model::EndpointOptions::default(),
-        mtu: None,
-        published: Vec::new(),
-        aliases: Vec::new(),
-        container: model::Container::default(),
-        fixed: false,
-        static_mac: false,
-        given_web_port: None,
-        fingerprint: 0,
-        exposed: None,
-        identified: false,
-        not_ready: false,
-        learned: Vec::new(),
-        created: Timestamp(0),
-    }
-}
+use crate::records::{endpoint, network, observed, observed_with};
 
 fn render(network: &Network, endpoint: &Endpoint) -> Vec<String> {
     let desired = plan::endpoint(network, endpoint);
@@ -279,37 +206,6 @@ fn internal_networks_and_dummies_have_no_default_route() {
     assert_eq!(plan::routes(&internal, &endpoint(&internal, Some("192.168.1.5/24"), None)), []);
     let own_dummy = network("macvlan", "dm-070707070707", &subnet, &[], false);
     assert_eq!(plan::endpoint(&own_dummy, &endpoint(&own_dummy, Some("192.168.1.5/24"), None)).routes, []);
-}
-
-fn observed(desired: &plan::LinkPlan, kind: ObservedKind) -> ObservedLink {
-    let info = LinkInfo {
-        index: 2,
-        name: "eth0".into(),
-        kind,
-        lower: Some(3),
-        lower_elsewhere: true,
-        master: None,
-        mac: desired.link.mac,
-        mtu: 1500,
-        up: true,
-        carrier: true,
-        group: desired.link.tag.0,
-        alias: Some(desired.link.alias.clone()),
-    };
-    observed_with(desired, info)
-}
-
-fn observed_with(desired: &plan::LinkPlan, info: LinkInfo) -> ObservedLink {
-    ObservedLink {
-        info,
-        master: None,
-        port: None,
-        neighbors: Vec::new(),
-        sysctls: Vec::new(),
-        addresses: desired.addresses.clone(),
-        routes: desired.routes.clone(),
-        advertised: plan::Advertised::default(),
-    }
 }
 
 #[test]
