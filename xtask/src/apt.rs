@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use tempfile::TempDir;
-
 use crate::architecture::Architecture;
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::setup::{self, packages};
 use crate::{process, progress, sudo};
 
@@ -49,9 +48,9 @@ pub(crate) fn download_closure(
     architecture: Architecture,
     packages: &[&str],
     base: Option<&Path>,
-) -> Result<TempDir, Error> {
+) -> Result<ScratchDir, Error> {
     let cache = cache()?;
-    let directory = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+    let directory = ScratchDir::new_in(&cache)?;
     let mut options = private_lists(suite, architecture)?;
     options.push(format!("Dir::Cache::Archives={}", directory.path().display()));
     options.extend(base.map(|base| format!("Dir::State::status={}/var/lib/dpkg/status", base.display())));

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::setup::packages;
 use crate::{cargo, process};
 
@@ -29,7 +30,7 @@ pub(crate) fn build() -> Result<(), Error> {
 
 /// Fails unless the committed object is what the source compiles to.
 pub(crate) fn check() -> Result<(), Error> {
-    let temporary = tempfile::tempdir().map_err(Error::file("create", "a temporary directory"))?;
+    let temporary = ScratchDir::new()?;
     let rebuilt = temporary.path().join(OBJECT);
     compile(&rebuilt)?;
 

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use tempfile::TempDir;
-
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::setup::{packages, services};
 use crate::{cargo, deb, dist, lab, progress, rootfs, vm};
 
@@ -75,7 +74,7 @@ fn shell(prebuilt: &dist::Prebuilt) -> Result<u8, Error> {
     let binaries = prebuilt.or_build(|| cargo::build_like_tests(&names))?;
 
     // No browser can reach these machines, so their package does without the web page, which would need Node.js.
-    let empty_page = TempDir::new().map_err(Error::file("create a directory in", std::env::temp_dir()))?;
+    let empty_page = ScratchDir::new()?;
     let pack = || deb::build(&binaries, empty_page.path(), deb::Packing::Fast);
     let package = progress::phase("Creating the package", pack)?;
     drop(empty_page);

@@ -55,6 +55,8 @@ pub(crate) enum Error {
     Died { console: String },
     #[error("the command timed out after {seconds} s. Last console output:\n{console}")]
     TimeLimit { seconds: u64, console: String },
+    #[error("failed to stop the processes {}, which do not react to SIGKILL", pids.join(", "))]
+    Unkillable { pids: Vec<String> },
     /// An invalid argument that clap cannot detect.
     #[error("{0}")]
     Usage(String),

@@ -22,7 +22,6 @@ fi
 
 # sudo may have changed these. Some servers run as other users, who must be able to read the files of a test.
 umask 022
-unset TMPDIR
 ulimit -n "$(ulimit -H -n)"
 
 # AppArmor confines programs such as tcpdump and Kea by their paths, in every namespace and container. An empty policy

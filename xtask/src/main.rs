@@ -20,8 +20,10 @@ mod process;
 mod progress;
 mod release;
 mod rootfs;
+mod scratch;
 mod setup;
 mod sudo;
+mod supervisor;
 mod test;
 mod vm;
 mod web;
@@ -81,12 +83,21 @@ enum Command {
     Deps,
     /// Install the dependencies of the tests, lints and benchmarks in advance
     Setup,
+    /// Run a command, and then remove its processes, temporary files and cgroups
+    #[command(hide = true)]
+    Supervise(supervisor::Args),
 }
 
 fn main() -> ExitCode {
     process::reset_inherited_settings();
+    let command = Cli::parse().command;
+    if !matches!(command, Command::Supervise(_))
+        && let Err(error) = supervisor::forward_termination()
+    {
+        eprintln!("warning: failed to handle SIGTERM: {error}");
+    }
 
-    let result = match Cli::parse().command {
+    let result = match command {
         Command::Demo(args) => demo::run(&args),
         Command::Install(args) => install::run(&args).map(|()| 0),
         Command::Test(args) => test::run(&args),
@@ -105,6 +116,7 @@ fn main() -> ExitCode {
         Command::Release(args) => release::build(&args).map(|path| println!("{}", path.display())).map(|()| 0),
         Command::Deps => deps::run().map(|()| 0),
         Command::Setup => setup::everything().map(|()| 0),
+        Command::Supervise(args) => supervisor::run(&args),
     };
     match result {
         Ok(code) => ExitCode::from(code),

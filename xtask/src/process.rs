@@ -62,6 +62,11 @@ fn find_in(path: &OsStr, program: &str) -> Option<PathBuf> {
         .find(|file| std::fs::metadata(file).is_ok_and(|m| m.is_file() && m.mode() & 0o111 != 0))
 }
 
+/// Returns a path that starts this program, even if a build has replaced its file since.
+pub(crate) fn own_program() -> String {
+    format!("/proc/{}/exe", std::process::id())
+}
+
 /// Returns whether the effective user is root.
 pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()

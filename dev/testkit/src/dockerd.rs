@@ -66,6 +66,8 @@ pub struct Dockerd<'h> {
     directory: TempDir,
     process: Supervisor<'h>,
     reaper: Reaper,
+    /// The name of the cgroup that holds those of the containers.
+    cgroup: String,
     arguments: Vec<String>,
 }
 
@@ -98,7 +100,7 @@ impl<'h> Dockerd<'h> {
         host.run("mount", [OsStr::new("-t"), OsStr::new("tmpfs"), OsStr::new("tmpfs"), data.as_os_str()])?;
         let arguments = arguments.iter().map(|a| a.as_ref().to_owned()).collect();
         let process = Supervisor::new(host, Path::new("dockerd"), directory.path());
-        let mut dockerd = Self { directory, process, reaper, arguments };
+        let mut dockerd = Self { directory, process, reaper, cgroup: crate::unique_name(), arguments };
         // dockerd waits only 15 s for containerd, which is too short on a cold, shared file system.
         let mut tries = 1;
         while let Err(error) = dockerd.launch() {
@@ -128,7 +130,7 @@ impl<'h> Dockerd<'h> {
         for (flag, file) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")] {
             command.arg(flag).arg(self.path(file));
         }
-        command.arg("--host").arg(self.address()).arg("--cgroup-parent").arg(self.control_group());
+        command.arg("--host").arg(self.address()).arg("--cgroup-parent").arg(format!("/{}", self.cgroup));
         command.args(&self.arguments);
         self.process.launch(command)
     }
@@ -210,10 +212,6 @@ impl<'h> Dockerd<'h> {
         format!("unix://{}", self.socket().display())
     }
 
-    fn control_group(&self) -> String {
-        format!("/{}", self.directory.path().file_name().unwrap_or_default().to_string_lossy())
-    }
-
     fn command<I: AsRef<OsStr>>(&self, program: &str, arguments: impl IntoIterator<Item = I>) -> Command {
         let mut command = self.host().command(program, arguments);
         command.env(MARKER_ENV, self.directory.path());
@@ -265,7 +263,7 @@ impl Drop for Dockerd<'_> {
     fn drop(&mut self) {
         let _ = self.terminate(Signal::KILL);
         self.reaper.kill();
-        remove_cgroups(&self.control_group());
+        remove_cgroups(&self.cgroup);
     }
 }
 
@@ -277,7 +275,7 @@ fn mark(directory: &Path) -> String {
 fn remove_cgroups(group: &str) {
     let all = Path::new("/sys/fs/cgroup");
     let hierarchies = fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
-    for root in hierarchies.chain([all.to_owned()]).map(|hierarchy| hierarchy.join(group.trim_start_matches('/'))) {
+    for root in hierarchies.chain([all.to_owned()]).map(|hierarchy| hierarchy.join(group)) {
         for container in fs::read_dir(&root).into_iter().flatten().flatten() {
             let _ = fs::remove_dir(container.path());
         }

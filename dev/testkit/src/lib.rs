@@ -51,6 +51,7 @@ mod web_server;
 
 use std::env;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The environment variable that selects another Debian root file system to take Docker and Podman from.
 pub const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_RUNTIMES";
@@ -86,4 +87,13 @@ pub fn cached(path: &str) -> PathBuf {
     let home = || Some(PathBuf::from(env::var_os("HOME")?).join(".cache"));
     let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute()).or_else(home);
     cache.unwrap_or_else(|| "/root/.cache".into()).join("trunkline").join(path)
+}
+
+/// Returns a new name of the form `RUN-PID-NUMBER`, for a cgroup or a directory in /dev/shm.
+///
+/// If this process is killed before it removes them, xtask's supervisor finds them by the name of the run.
+pub fn unique_name() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let run = env::var("TRUNKLINE_LAB_RUN").unwrap_or_else(|_| "trunkline-lab".to_owned());
+    format!("{run}-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
 }

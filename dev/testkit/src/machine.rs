@@ -4,9 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::process::getpid;
 use tempfile::TempDir;
 
 use crate::dockerd::{CLIENT, GivenDockerd};
@@ -184,10 +182,9 @@ impl<'h> Machine<'h> {
 
     /// Turns the machine on. Returns as soon as it can run commands, while systemd is still starting units.
     pub fn power_on(&mut self) -> Result<(), Error> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
         self.host.power_on()?;
         let mut command = self.host.command("sh", ["-c", BOOT, "sh"]);
-        let cgroup = format!("trunkline-lab-{}-{}", getpid(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let cgroup = crate::unique_name();
         command.arg(self.directory.path()).arg(cgroup).stdin(Stdio::piped()).stdout(Stdio::piped());
         // Ctrl-C and a closed terminal signal our whole process group. If the script died with us, nothing would stop
         // the machine.

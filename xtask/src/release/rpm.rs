@@ -5,13 +5,14 @@ use std::path::Path;
 use super::VERSION;
 use crate::deb::{self, Contents, Packing};
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::{cargo, process};
 
 /// Creates the package in `output`.
 pub(super) fn pack(contents: &Contents<'_>, output: &Path) -> Result<(), Error> {
     let tree = contents.stage(output.join("rpm"))?;
     let packaging = cargo::root().join("packaging");
-    let scratch = tempfile::tempdir().map_err(Error::file("create", "a temporary directory"))?;
+    let scratch = ScratchDir::new()?;
     let mut macros = vec![
         format!("_topdir {}", scratch.path().display()),
         format!("_rpmdir {}", output.display()),

@@ -5,10 +5,9 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use tempfile::TempDir;
-
 use super::packages;
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::{apt, process, progress};
 
 const CHANNEL: &str = "https://conda.anaconda.org/conda-forge/linux-64";
@@ -108,7 +107,7 @@ impl Bundle {
             return Ok(destination);
         }
         packages::install(&[packages::CONDA])?;
-        let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+        let scratch = ScratchDir::new_in(&cache)?;
         for package in self.packages {
             progress::phase(&format!("Downloading {}", package.name), || package.unpack(scratch.path()))?;
         }

@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use tempfile::TempDir;
-
 use super::packages::List;
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::{apt, dist, process, progress};
 
 /// Installing this package would replace Debian's usual BusyBox, and rebuild the machine's initramfs.
@@ -45,7 +44,7 @@ pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
     if missing.is_empty() {
         return Ok(());
     }
-    let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+    let scratch = ScratchDir::new_in(&cache)?;
     let missing = Vec::from_iter(missing);
     progress::phase(&format!("Unpacking {}", missing.join(", ")), || {
         apt::download_with_dependencies(&missing, scratch.path())?;

@@ -3,10 +3,9 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use tempfile::TempDir;
-
 use crate::architecture::Architecture;
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::{apt, process, progress};
 
 /// Unpacks Consul from Debian 11, the last release that packages it.
@@ -53,7 +52,7 @@ fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str
     if destination.exists() {
         return Ok(());
     }
-    let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+    let scratch = ScratchDir::new_in(&cache)?;
     progress::phase(&format!("Downloading {name}"), || extract(suite, packages, scratch.path()))?;
     let extracted = scratch.path().join("root").join(subdirectory);
     fs::rename(extracted, &destination).map_err(Error::file("create", &destination))

@@ -5,17 +5,16 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use tempfile::TempDir;
-
 use super::Need;
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::{cargo, deb, web};
 
 const PACKAGE: &str = "trunkline.deb";
 
 /// A snapshot of the products under test, which a concurrent `cargo build` cannot change.
 pub(super) struct Build {
-    directory: TempDir,
+    directory: ScratchDir,
 }
 
 impl Build {
@@ -23,8 +22,7 @@ impl Build {
     pub(super) fn new() -> Result<Self, Error> {
         let target = cargo::metadata()?.target_directory;
         fs::create_dir_all(&target).map_err(Error::file("create", &target))?;
-        let directory = TempDir::with_prefix_in("test-run-", &target);
-        Ok(Self { directory: directory.map_err(Error::file("create a directory in", &target))? })
+        Ok(Self { directory: ScratchDir::new_in(&target)? })
     }
 
     /// Builds the products among `needs` and adds them to the snapshot.

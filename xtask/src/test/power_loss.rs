@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use tempfile::TempDir;
-
 use super::output::SuiteLog;
 use crate::error::Error;
+use crate::scratch::ScratchDir;
 use crate::vm::{Job, KERNELS, boot_and_run};
 use crate::{cargo, lab};
 
@@ -16,7 +15,7 @@ const BOOT_TIMEOUT_SECONDS: u64 = 900;
 
 /// Boots a machine with the same state directory until the test exits. Returns whether the test passed.
 pub(super) fn run(binary: &Path, name: &str, env: &[(String, String)], log: &SuiteLog) -> Result<bool, Error> {
-    let state = TempDir::with_prefix("trunkline-power-").map_err(Error::file("create", "a temporary directory"))?;
+    let state = ScratchDir::new()?;
     let command = lab::wrap(vec![binary.display().to_string(), "--exact".to_owned(), name.to_owned()])?;
     let job = Job {
         rw: vec![state.path().to_owned()],

@@ -15,7 +15,7 @@ use super::power_loss;
 use super::suite::{Kind, Suite};
 use crate::error::Error;
 use crate::vm::{Job, boot_and_run};
-use crate::{cargo, lab, process, progress, sudo};
+use crate::{cargo, lab, process, progress, sudo, supervisor};
 
 /// The time limit for a whole virtual machine, in case its kernel hangs and nextest cannot time out a test.
 const VM_TIMEOUT_SECONDS: u64 = 5400;
@@ -174,8 +174,8 @@ impl Runner {
             words = lab::wrap(words)?;
         }
 
-        let mut command = process::command(&words[0]);
-        command.args(&words[1..]).envs(env);
+        let mut command = supervisor::command(&words);
+        command.envs(env);
         Ok(if has_system_tests { sudo::elevate(&command) } else { command })
     }
 

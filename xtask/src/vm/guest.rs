@@ -81,6 +81,8 @@ fn script(job: &Job) -> String {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
     env.insert("PATH".to_owned(), process::search_path().to_string_lossy().into_owned());
+    // Some servers run as other users, who may be unable to read the files of a test in this directory.
+    env.remove("TMPDIR");
     env.extend(job.env.iter().cloned());
     let mut script = format!("cd {} || exit 125\nexec env -i", quoted(&job.directory.to_string_lossy()));
     for (name, value) in env {

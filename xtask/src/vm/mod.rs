@@ -19,7 +19,7 @@ pub(crate) use qemu::steady_cpu;
 
 use crate::error::Error;
 use crate::setup::services;
-use crate::{lab, probe, process, setup, sudo};
+use crate::{lab, probe, process, setup, sudo, supervisor};
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
@@ -159,7 +159,7 @@ pub(crate) fn run_on_suitable_kernel(
     let command = lab::wrap(command)?;
     let env = variables.iter().map(|(name, path)| ((*name).to_owned(), path.display().to_string()));
     if !needs_full_kernel || probe::full_kernel()? {
-        let mut command = sudo::elevate(process::command(&command[0]).args(&command[1..]).envs(env));
+        let mut command = sudo::elevate(supervisor::command(&command).envs(env));
         return process::status(&mut command).map(process::exit_code);
     }
     eprintln!("This kernel lacks modules that the tests need. Using a virtual machine with Linux {}.", KERNELS[0]);
@@ -190,9 +190,8 @@ pub(crate) fn boot_and_run(job: &Job, mut output: Output) -> Result<u8, Error> {
     sudo::authorize("shares this machine's file system with a virtual machine")?;
     // This keeps root's files out of the cache.
     kernel::Kernel::prepare(&job.kernel)?;
-    // Building the tests may have replaced this program's file.
-    let mut command = process::command(format!("/proc/{}/exe", std::process::id()));
-    let mut command = sudo::elevate(command.arg("vm").args(job.arguments()).current_dir(&job.directory));
+    let words = [vec![process::own_program(), "vm".to_owned()], job.arguments()].concat();
+    let mut command = sudo::elevate(supervisor::command(&words).current_dir(&job.directory));
     match process::exit_code(process::forward(&mut command, &mut output.out, &mut output.err)?) {
         125 => Err(Error::Died { console: "(see above)".to_owned() }),
         code => Ok(code),

@@ -72,7 +72,7 @@ impl Machine {
         kernel.add_namespace(Path::new("/proc/thread-self/ns/net"));
         let local = Arc::new(Redb::in_memory().map_err(failed("open a local store"))?);
         let run_dir =
-            TempDir::with_prefix_in("trunkline-bench-", "/dev/shm").map_err(Error::io("create a directory"))?;
+            TempDir::with_prefix_in(testkit::unique_name(), "/dev/shm").map_err(Error::io("create a directory"))?;
         Ok(Self { number, kernel: Arc::new(kernel), local, run_dir })
     }
 

@@ -137,7 +137,7 @@ fn descendants(pid: u32) -> Vec<PathBuf> {
 fn count_cgroups(pid: u32) -> usize {
     let host = Host::new("observer").unwrap();
     let listing = host.run("sh", ["-ec", "mount -t cgroup2 cgroup2 /run; ls /run"]).unwrap().stdout;
-    listing.lines().filter(|name| name.starts_with(&format!("trunkline-lab-{pid}-"))).count()
+    listing.lines().filter(|name| name.starts_with("trunkline-") && name.contains(&format!("-{pid}-"))).count()
 }
 
 fn kernel_has_trunk() -> bool {

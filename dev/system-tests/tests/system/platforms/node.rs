@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use std::{env, fs, thread};
 
@@ -26,11 +25,10 @@ pub(super) struct Node {
 impl Node {
     /// Starts a node with the address 192.168.1.`octet`.
     pub(super) fn boot(lan: &Lan, name: &str, octet: u8) -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
         let address = format!("192.168.1.{octet}");
         let host = Host::joined(name, &lan.switch, &format!("{address}/24")).unwrap();
         host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
-        let cgroup = format!("trunkline-node-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let cgroup = testkit::unique_name();
         let mut command = host.command("bash", ["-c", include_str!("node.sh"), "node.sh", &cgroup, name]);
         command.env("PATH", search_path()).env("HOME", "/run");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
