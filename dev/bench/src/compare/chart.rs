@@ -5,7 +5,7 @@ use std::path::Path;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use super::report::Row;
+use super::report::{CombinedRow, Row};
 use crate::Error;
 
 const WIDTH: u32 = 800;
@@ -20,8 +20,9 @@ const FASTER: RGBColor = RGBColor(0x2f, 0x81, 0xf7);
 const SLOWER: RGBColor = RGBColor(0xd9, 0x77, 0x06);
 
 /// Writes the chart as an SVG file.
-pub(super) fn draw(rows: &[Row], path: &Path) -> Result<(), Error> {
-    render(rows, path).map_err(|error| Error::Other(format!("failed to draw {}: {error}", path.display())))
+pub(super) fn draw(rows: &[CombinedRow], path: &Path) -> Result<(), Error> {
+    let medians: Vec<Row> = rows.iter().map(|row| row.median.clone()).collect();
+    render(&medians, path).map_err(|error| Error::Other(format!("failed to draw {}: {error}", path.display())))
 }
 
 fn render(rows: &[Row], path: &Path) -> Result<(), Box<dyn std::error::Error>> {

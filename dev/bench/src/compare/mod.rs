@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// Number of samples of each command; traffic and lookups get ten times as many
     #[arg(long, value_name = "N", default_value_t = 15, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
+    /// Number of times to measure each part, on new hosts; the results show the median and the range
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    runs: u8,
     /// Number of networks to fill with Docker containers, at five containers for two networks
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=250))]
     networks: u16,
@@ -71,15 +74,36 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     // A step takes about 10% of this limit on two idle cores.
     let progress = progress::Progress::start(Duration::from_secs(120 + 10 * u64::from(args.rounds)));
 
+    let mut runs = Vec::new();
+    let mut paragraphs = Vec::new();
+    for number in 1..=args.runs {
+        progress.step(&format!("Run {number} of {}", args.runs));
+        let (rows, remarks) = measure(args, &progress)?;
+        runs.push(rows);
+        paragraphs = remarks;
+    }
+    let rows = report::combine(&runs);
+    paragraphs.insert(0, versions);
+
+    let results = format!("{}\n{}", report::table(&rows), paragraphs.join("\n"));
+    if let Some(guide) = &args.publish {
+        chart::draw(&rows, &guide.join("images/benchmarks.svg"))?;
+        report::publish(guide, "results", &format!("{}\n\n{results}", report::CHART))?;
+    }
+    Ok(results)
+}
+
+/// Measures each selected part once. Returns the rows of the table, and the paragraphs that follow it.
+fn measure(args: &Args, progress: &progress::Progress) -> Result<(Vec<report::Row>, Vec<String>), Error> {
     let mut rows = Vec::new();
-    let mut paragraphs = vec![versions];
+    let mut paragraphs = Vec::new();
     for part in &args.only {
         progress.step(&format!("Setting up: {part:?}"));
         let lab = if matches!(part, Part::Lan) { lab::Lab::with_default_router()? } else { lab::Lab::new()? };
         rows.extend(match part {
-            Part::Overlay => overlay::measure(&lab, &progress, args.rounds)?,
+            Part::Overlay => overlay::measure(&lab, progress, args.rounds)?,
             Part::Encrypted if encrypted::is_supported()? => {
-                let results = encrypted::measure(&lab, &progress, 10 * args.rounds)?;
+                let results = encrypted::measure(&lab, progress, 10 * args.rounds)?;
                 paragraphs.push(results.describe_frames());
                 results.rows()
             }
@@ -88,24 +112,18 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
                 paragraphs.push(NO_WIREGUARD.into());
                 Vec::new()
             }
-            Part::Podman => podman::measure(&lab, &progress, args.rounds)?,
-            Part::Rootless => podman::measure_rootless(&lab, &progress, args.rounds)?,
-            Part::Cni => cni::measure(&lab, &progress, args.rounds)?,
-            Part::Docker => docker::measure(&lab, &progress, args.rounds, args.networks)?,
-            Part::Lan => lan::measure(&lab, &progress, args.rounds)?,
+            Part::Podman => podman::measure(&lab, progress, args.rounds)?,
+            Part::Rootless => podman::measure_rootless(&lab, progress, args.rounds)?,
+            Part::Cni => cni::measure(&lab, progress, args.rounds)?,
+            Part::Docker => docker::measure(&lab, progress, args.rounds, args.networks)?,
+            Part::Lan => lan::measure(&lab, progress, args.rounds)?,
             Part::Expose => {
-                let (rows, memory) = expose::measure(&lab, &progress, args.rounds)?;
+                let (rows, memory) = expose::measure(&lab, progress, args.rounds)?;
                 paragraphs.push(memory);
                 rows
             }
         });
         progress.step("Cleaning up");
     }
-
-    let results = format!("{}\n{}", report::table(&rows), paragraphs.join("\n"));
-    if let Some(guide) = &args.publish {
-        chart::draw(&rows, &guide.join("images/benchmarks.svg"))?;
-        report::publish(guide, "results", &format!("{}\n\n{results}", report::CHART))?;
-    }
-    Ok(results)
+    Ok((rows, paragraphs))
 }

@@ -11,6 +11,7 @@ use crate::Error;
 pub(super) const CHART: &str = "![Trunkline's speed relative to each alternative](../images/benchmarks.svg)";
 
 /// One task, done by Trunkline and by an alternative.
+#[derive(Clone)]
 pub(super) struct Row {
     pub(super) task: String,
     pub(super) alternative: &'static str,
@@ -36,6 +37,26 @@ impl Row {
     }
 }
 
+/// The results of one task in all runs.
+pub(super) struct CombinedRow {
+    /// The run with the median speed. Both of its times come from that run, because the machine's speed drifts.
+    pub(super) median: Row,
+    /// The lowest and the highest speed.
+    range: [f64; 2],
+}
+
+/// Combines runs that have the same rows in the same order. For an even number, the median is the lower middle run.
+pub(super) fn combine(runs: &[Vec<Row>]) -> Vec<CombinedRow> {
+    let mut combined = Vec::new();
+    for index in 0..runs.first().map_or(0, Vec::len) {
+        let mut rows: Vec<&Row> = runs.iter().map(|run| &run[index]).collect();
+        rows.sort_by(|left, right| left.speed().total_cmp(&right.speed()));
+        let last = rows.len() - 1;
+        combined.push(CombinedRow { median: rows[last / 2].clone(), range: [rows[0].speed(), rows[last].speed()] });
+    }
+    combined
+}
+
 fn format_time(time: Duration) -> String {
     let (value, unit) = match time.as_secs_f64() {
         seconds @ 1.0.. => (seconds, "s"),
@@ -51,11 +72,14 @@ fn format_rate(time: Duration) -> String {
 }
 
 /// Formats a Markdown table.
-pub(super) fn table(rows: &[Row]) -> String {
-    let mut text = String::from("| Task | Alternative | Its result | Trunkline | Speed |\n|---|---|--:|--:|--:|\n");
-    for row in rows {
-        let [own, other] = row.times.map(row.format);
-        text += &format!("| {} | {} | {other} | {own} | {:.2}x |\n", row.task, row.alternative, row.speed());
+pub(super) fn table(rows: &[CombinedRow]) -> String {
+    let mut text = String::from("| Task | Alternative | Its result | Trunkline | Speed | Range |\n");
+    text += "|---|---|--:|--:|--:|--:|\n";
+    for CombinedRow { median, range: [lowest, highest] } in rows {
+        let Row { task, alternative, .. } = median;
+        let [own, other] = median.times.map(median.format);
+        let speed = median.speed();
+        text += &format!("| {task} | {alternative} | {other} | {own} | {speed:.2}x | {lowest:.2}–{highest:.2} |\n");
     }
     text
 }
@@ -83,11 +107,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_is_below_one_for_times_and_rates() {
-        let times = [8, 4].map(Duration::from_millis);
-        let text = table(&[Row::time("a", "b", times), Row::rate("c", "d", times)]);
+    fn table_shows_the_run_with_the_median_speed_and_a_loss_is_below_one() {
+        let runs = [[8, 4], [1, 2], [4, 1]].map(|milliseconds| {
+            let times = milliseconds.map(Duration::from_millis);
+            vec![Row::time("a", "b", times), Row::rate("c", "d", times)]
+        });
+        let text = table(&combine(&runs));
 
-        let expected = ["| a | b | 4.0 ms | 8.0 ms | 0.50x |", "| c | d | 16.8 Gbit/s | 8.4 Gbit/s | 0.50x |"];
+        let expected = [
+            "| a | b | 4.0 ms | 8.0 ms | 0.50x | 0.25–2.00 |",
+            "| c | d | 16.8 Gbit/s | 8.4 Gbit/s | 0.50x | 0.25–2.00 |",
+        ];
         assert_eq!(Vec::from_iter(text.lines().skip(2)), expected);
     }
 }
