@@ -4,6 +4,8 @@ on:
   pull_request:
   push:
     branches: [main]
+  # The release workflow runs these jobs on the tagged commit.
+  workflow_call:
 
 permissions:
   contents: read
@@ -28,6 +30,13 @@ jobs:
     with:
       run: cargo xtask test --full --partition ${{ matrix.partition }}
       cache: test
+
+  oldest-rust:
+    uses: ./.github/workflows/xtask.yml
+    with:
+      rust: "1.90" # Keep this equal to `rust-version` in Cargo.toml.
+      run: cargo check --locked --workspace --all-targets --features trunkline-system-tests/system-tests
+      cache: oldest-rust
 
   # Debian's Docker is too old for the README's path, on which every service has a lease.
   current-docker:

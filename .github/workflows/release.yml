@@ -11,6 +11,10 @@ permissions:
   contents: read
 
 jobs:
+  # This includes the full tier of tests. A tag may name a commit on which they never ran.
+  ci:
+    uses: ./.github/workflows/ci.yml
+
   audit:
     uses: ./.github/workflows/xtask.yml
     with:
@@ -27,7 +31,7 @@ jobs:
 
   # A separate job, so that no dependency's build script sees the signing key or a token that can write.
   publish:
-    needs: [audit, build]
+    needs: [ci, audit, build]
     # The signing key is a secret of the environment `release`, which only the tags v* can use.
     environment: ${{ github.event_name == 'push' && 'release' || 'rehearsal' }}
     runs-on: ubuntu-24.04

@@ -1,4 +1,4 @@
-# Runs commands in the environment in which Trunkline is developed: as root on Debian 12, with one version of Rust.
+# Runs commands in the environment in which Trunkline is developed: as root on Debian 12.
 # Every job that compiles calls this workflow, so the runner's own image provides only the kernel.
 name: xtask
 
@@ -17,6 +17,10 @@ on:
         description: A directory to keep as the artifact `release`
         type: string
         default: ""
+      rust:
+        description: The version of Rust. This default is the only place that selects the usual one
+        type: string
+        default: 1.95.0
       timeout-minutes:
         type: number
         default: 90
@@ -29,8 +33,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.timeout-minutes }}
     container:
-      # The only place that selects the version of Rust.
-      image: rust:1.95.0-bookworm
+      image: rust:${{ inputs.rust }}-bookworm
       # The tests create namespaces, cgroups and overlays. Linux stacks only two overlays and the container's root is
       # one, so the toolchain and /tmp get their own file systems.
       options: >-
