@@ -47,6 +47,9 @@ pub(crate) struct Args {
     /// Run only the tests that --full adds
     #[arg(long, group = "tier")]
     remaining: bool,
+    /// Leave out the slow tests that xtask/src/test/tier.rs names, as CI on a single machine does
+    #[arg(long, conflicts_with = "extended")]
+    skip_slow: bool,
     /// Run the extended suite instead: long random tests, the latest runtimes, slow VM tests, other kernels, power
     /// loss, a real reboot, a rolling upgrade, the release artifacts, Nomad and Kubernetes
     #[arg(long, group = "tier")]
@@ -79,7 +82,8 @@ impl Args {
     fn selection(&self) -> String {
         let names: Vec<String> = self.filters.iter().map(|name| format!("test(~{name})")).collect();
         let names = (!names.is_empty()).then(|| names.join(" | "));
-        let parts = names.into_iter().chain(self.filterset.clone());
+        let parts =
+            names.into_iter().chain(self.filterset.clone()).chain(self.skip_slow.then(tier::without_slow_tests));
         parts.fold(self.tier().filter(), |left, right| format!("({left}) & ({right})"))
     }
 
@@ -166,7 +170,8 @@ pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
 /// Fails if a test that xtask selects by name was renamed, which would silently change where it runs.
 fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all(suite::SYSTEM_TESTS)?;
-    let named = DEFAULT_SYSTEM_TESTS.iter().chain(suite::BPF_TESTS).chain(Need::prefixes());
+    let named =
+        DEFAULT_SYSTEM_TESTS.iter().chain(tier::SLOW_SYSTEM_TESTS).chain(suite::BPF_TESTS).chain(Need::prefixes());
     let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
     let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }

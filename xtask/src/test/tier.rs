@@ -1,4 +1,4 @@
-//! Divides the standard tests into the default tier and the rest.
+//! Divides the standard tests into the default tier and the rest, and names those that are too slow for CI.
 
 use super::suite::SYSTEM_TESTS;
 
@@ -60,6 +60,19 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
 /// The unprivileged tests that take tens of seconds each, because they are exhaustive or randomized.
 const SLOW_UNIT_TESTS: &str = "(binary(operations) & test(/^(faults|density|invalid_records|cluster_random)::/)) \
     | test(::interrupted_update_) | test(_if_the_power_fails_after_) | binary(properties)";
+
+/// The system tests that `--skip-slow` leaves out, as prefixes of their names. Each must match a test.
+///
+/// `.ci/run` runs all others, so a new test is part of it unless it is added here. Every module must keep a test.
+pub(super) const SLOW_SYSTEM_TESTS: &[&str] = &[
+    // Without KVM, these run one at a time in an emulator. The default tier has those of each driver.
+    "vm::",
+];
+
+/// Returns the nextest filterset of the tests that `--skip-slow` keeps, which include the whole default tier.
+pub(super) fn without_slow_tests() -> String {
+    format!("({}) | not ({SYSTEM_TESTS} & test(/^({})/))", Tier::Default.filter(), SLOW_SYSTEM_TESTS.join("|"))
+}
 
 /// Which of the standard tests to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
