@@ -118,13 +118,13 @@ fn expose(cx: &RequestContext<'_>, name: &str) -> String {
         }
     };
 
-    let command = match super::networks(cx).max_by_key(|it| (it.name == report.network, it.settings.mdns)) {
-        Some(network) if network.name == report.network => format!("trunkline expose {name}"),
-        Some(network) if network.settings.mdns => format!("trunkline expose --network {} {name}", network.name),
-        _ => format!("trunkline setup --name {} && trunkline expose {name}", report.network),
+    let commands = match super::networks(cx).max_by_key(|it| (it.name == report.network, it.settings.mdns)) {
+        Some(network) if network.name == report.network => format!("`trunkline expose {name}`"),
+        Some(network) if network.settings.mdns => format!("`trunkline expose --network {} {name}`", network.name),
+        _ => format!("`trunkline setup --name {}`, and then `trunkline expose {name}`", report.network),
     };
     match report.services.iter().find_map(|service| service.url.as_ref()) {
-        Some(url) => format!("To give it the URL {url}, run `{command}`"),
-        None => format!("Run `{command}`"),
+        Some(url) => format!("To give it the URL {url}, run {commands}"),
+        None => format!("Run {commands}"),
     }
 }
