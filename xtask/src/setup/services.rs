@@ -30,17 +30,25 @@ pub(crate) const RUNTIMES: List = &[("dockerd", "docker.io"), ("containerd", "co
 pub(crate) const DOCKER_CLIENT: List = &[("docker", "docker-cli")];
 /// Installing QEMU fails on a machine that has a part of it from backports, such as `qemu-utils`.
 pub(crate) const QEMU: List = &[("qemu-system-x86_64", "qemu-system-x86")];
-pub(crate) const QEMU_ARM: List = &[("qemu-system-aarch64", "qemu-system-arm")];
+/// The emulators share their modules, and load only those of their own build. If Debian has updated QEMU in the
+/// meantime, unpacking this one alone would break the other.
+pub(crate) const QEMU_ARM: List = &[("qemu-system-aarch64", "qemu-system-arm"), QEMU[0]];
 
 /// Unpacks the packages whose programs are missing, with the dependencies that this machine lacks.
+///
+/// The packages of one list are unpacked together, so that their versions match.
 pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
     let cache = apt::cache()?;
     let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
     lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
     let root = root()?;
-    let is_missing = |program| installed(program).is_none() && !is_unpacked(&root, program);
-    let missing: BTreeSet<&str> =
-        lists.iter().copied().flatten().filter(|(program, _)| is_missing(program)).map(|(_, name)| *name).collect();
+    let mut missing = BTreeSet::new();
+    for list in lists {
+        let not_installed: Vec<_> = list.iter().filter(|(program, _)| installed(program).is_none()).collect();
+        if not_installed.iter().any(|(program, _)| !is_unpacked(&root, program)) {
+            missing.extend(not_installed.iter().map(|(_, package)| *package));
+        }
+    }
     if missing.is_empty() {
         return Ok(());
     }
