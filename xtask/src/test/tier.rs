@@ -61,17 +61,86 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
 const SLOW_UNIT_TESTS: &str = "(binary(operations) & test(/^(faults|density|invalid_records|cluster_random)::/)) \
     | test(::interrupted_update_) | test(_if_the_power_fails_after_) | binary(properties)";
 
-/// The system tests that `--skip-slow` leaves out, as prefixes of their names. Each must match a test.
+/// The tests that `--skip-slow` leaves out, as prefixes of their names. Each must match a test.
 ///
-/// `.ci/run` runs all others, so a new test is part of it unless it is added here. Every module must keep a test.
-pub(super) const SLOW_SYSTEM_TESTS: &[&str] = &[
+/// Most of them take about a minute or more on two busy cores. `.ci/run` runs all others, so a new test is part of CI
+/// unless it is added here. Keep at least one test of every module out of this list, however slow it is.
+pub(super) const SLOW_TESTS: &[&str] = &[
     // Without KVM, these run one at a time in an emulator. The default tier has those of each driver.
     "vm::",
+    // These repeat a scenario for each step, fault or runtime.
+    "differential::cni_",
+    "differential::podman_",
+    "docker::migrate::failure_or_interruption_",
+    "docker::migrate::second_run_",
+    "explain::check::faults_of_cni_",
+    "explain::check::faults_of_podman_",
+    "explain::check::faults_of_sandboxes_",
+    "explain::contract::configuration_",
+    "explain::faults::address_",
+    "explain::faults::cni_",
+    "explain::faults::container_firewall_",
+    "explain::faults::dns_",
+    "explain::faults::egress_",
+    "explain::faults::encrypted_",
+    "explain::faults::host_access_",
+    "explain::faults::overlay_",
+    "explain::faults::podman_",
+    "explain::faults::policy_",
+    "explain::faults::switch_",
+    "matrix::docker_",
+    "matrix::podman_",
+    "matrix::rootless_",
+    "matrix::run_",
+    // These wait for long timers, or for several elections and restarts.
+    "background_checks::dead_dhcp_",
+    "background_checks::firewall_",
+    "background_checks::host_that_dies_",
+    "background_checks::small_path_mtu_is_reported_through_",
+    "background_checks::switch_",
+    "cluster::clients::client_survives_",
+    "cluster::instructions::",
+    "cluster::membership::leaving_during_",
+    "cluster::membership::lost_voters_",
+    "cluster::nat::two_homes_",
+    "cluster::recovery::backup_",
+    "cluster::repair::damaged_",
+    "cluster::repair::only_voter_",
+    "cluster::revocation::member_that_missed_",
+    "diagnosis::only_broken_",
+    "docker::host_access::routing_rule_",
+    "docker::state_stays_",
+    "expose::advice::explain_names_",
+    "expose::advice::silent_docker_",
+    "expose::lifetime::full_pool_",
+    "host_access::hosts_with_and_without_",
+    "idle_cost::idle_hosts_read_little_from_consul",
+    "idle_cost::idle_hosts_read_little_from_etcd",
+    "nat::egress_coexists_with_firewalld",
+    "overlay_faults::cluster_converges_",
+    "overlay_faults::daemon_failure_",
+    "overlay_faults::failed_host_",
+    "overlay_faults::store_member_",
+    // These boot several machines, or one machine many times.
+    "docs::clusters::",
+    "docs::install_",
+    "lifecycle::first_host_",
+    "lifecycle::random_",
+    "package::cluster_store_",
+    "package::docker_boots_",
+    "package::upgrade_",
+    // The engine's most expensive tests.
+    "density::restart_",
+    "faults::macvlan_recovers_from_faults_with_shared_",
+    "faults::overlay_recovers_from_faults_with_local_",
+    "invalid_records::cluster_host_survives_any_corrupt_local_",
+    "stable_addresses::address_is_kept_if_the_power_",
+    "stable_addresses::lease_is_kept_if_the_power_",
 ];
 
 /// Returns the nextest filterset of the tests that `--skip-slow` keeps, which include the whole default tier.
 pub(super) fn without_slow_tests() -> String {
-    format!("({}) | not ({SYSTEM_TESTS} & test(/^({})/))", Tier::Default.filter(), SLOW_SYSTEM_TESTS.join("|"))
+    format!("({}) | not test(/^({})/)", Tier::Default.filter(), SLOW_TESTS.join("|"))
 }
 
 /// Which of the standard tests to run.
