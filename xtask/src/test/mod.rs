@@ -170,8 +170,7 @@ pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
 /// Fails if a test that xtask selects by name was renamed, which would silently change where it runs.
 fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all("all()")?;
-    let named =
-        DEFAULT_SYSTEM_TESTS.iter().chain(tier::SLOW_TESTS).chain(suite::BPF_TESTS).chain(Need::prefixes());
+    let named = DEFAULT_SYSTEM_TESTS.iter().chain(tier::SLOW_TESTS).chain(suite::BPF_TESTS).chain(Need::prefixes());
     let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
     let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }

@@ -108,9 +108,9 @@ impl Runner {
         let log = SuiteLog::new(&suite.name);
         let succeeded = progress::phase(&format!("Testing: {}", suite.name), || match &suite.kind {
             Kind::Host(profile) => run_logged(&mut self.host_command(profile, suite, env)?, &log),
-            Kind::Vm(kernel) => {
+            Kind::Vm(kernel, accel) => {
                 let job = Job::new(kernel, cargo::root(), lab::wrap(self.run_command("vm", suite))?);
-                boot_and_run(&Job { env, timeout: Some(VM_TIMEOUT_SECONDS), ..job }, log.vm_output())
+                boot_and_run(&Job { env, accel: *accel, timeout: Some(VM_TIMEOUT_SECONDS), ..job }, log.vm_output())
                     .map(|code| code == 0)
             }
             Kind::PowerLoss => {

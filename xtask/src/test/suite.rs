@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use super::Need;
 use super::upgrade::{BASELINE, build_old_version};
 use crate::error::Error;
-use crate::vm::{self, KERNELS, OLDEST_KERNEL};
+use crate::vm::{self, Accel, KERNELS, OLDEST_KERNEL};
 use crate::{release, rootfs};
 
 pub(super) const SYSTEM_TESTS: &str = "package(trunkline-system-tests)";
@@ -36,6 +36,10 @@ const SLOW_IN_VM: &str = "test(/^vm::(crash|demo|docker|encryption|engine_faults
     | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_|overlay_link_|.*_ipv6)|ipvlan::(bandwidth_|names_))/) \
     | test(/^vm::rootless::guard_/)";
 
+/// The tests that form a managed cluster in a virtual machine. An emulated CPU cannot run its daemons and etcd members
+/// within the store's timeouts, unless the guest's clock slows down with it.
+const CLUSTER_IN_VM: &str = "test(/^vm::demo::tour_/)";
+
 /// The tests that run on the oldest kernel, which lacks some features that the others need.
 const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::|policy::checksum_)/)";
 
@@ -48,7 +52,7 @@ pub(super) enum Kind {
     /// By nextest on this machine, with the given profile.
     Host(&'static str),
     /// By nextest in a virtual machine with the given kernel series.
-    Vm(String),
+    Vm(String, Accel),
     /// In a virtual machine that is rebooted until the test finishes.
     PowerLoss,
     /// By cargo, because nextest does not run doctests.
@@ -93,7 +97,13 @@ impl Suite {
     }
 
     fn in_vm(kernel: &str, filter: &str) -> Self {
-        Self::new(&format!("Linux {kernel}"), Kind::Vm(kernel.to_owned()), &format!("{FULL_KERNEL} & ({filter})"))
+        let filter = format!("{FULL_KERNEL} & ({filter}) & not {CLUSTER_IN_VM}");
+        Self::new(&format!("Linux {kernel}"), Kind::Vm(kernel.to_owned(), Accel::Auto), &filter)
+    }
+
+    fn cluster_in_vm(kernel: &str) -> Self {
+        let kind = Kind::Vm(kernel.to_owned(), vm::steady_accelerator());
+        Self::new(&format!("cluster on Linux {kernel}"), kind, CLUSTER_IN_VM)
     }
 
     fn with_env(mut self, name: &str, value: impl ToString) -> Self {
@@ -113,7 +123,7 @@ impl Suite {
             rootfs::newest()?;
         }
         match &self.kind {
-            Kind::Vm(kernel) => vm::install(kernel),
+            Kind::Vm(kernel, _) => vm::install(kernel),
             Kind::PowerLoss => vm::install(KERNELS[0]),
             Kind::Host(_) | Kind::Doctests => Ok(()),
         }
@@ -153,7 +163,9 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
             queue.extend(bpf_on_other_kernels());
             vec![queue]
         }
-        VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
+        VmTests::All(kernels) => {
+            kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()"), Suite::cluster_in_vm(kernel)]).collect()
+        }
     };
     let in_vm = if matches!(vm_tests, VmTests::OnHost) { "none()" } else { FULL_KERNEL };
     let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {LONG} | {ARTIFACTS}");
@@ -196,6 +208,7 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
         Suite::new("power loss", Kind::PowerLoss, POWER_LOSS),
         Suite::in_vm(KERNELS[0], SLOW_IN_VM),
         Suite::in_vm(KERNELS[1], "all()"),
+        Suite::cluster_in_vm(KERNELS[1]),
         Suite::in_vm(OLDEST_KERNEL, BASIC_IN_VM),
         Suite { variant: Some(Variant::Release), ..Suite::new("artifacts", Kind::Host("extended"), ARTIFACTS) },
         reboot.with_env("TRUNKLINE_QEMU_CPU", vm::steady_cpu()),

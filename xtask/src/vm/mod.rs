@@ -15,7 +15,7 @@ use std::io::{Write, stderr, stdout};
 use std::path::{Path, PathBuf};
 
 pub(crate) use guest::Output;
-pub(crate) use qemu::steady_cpu;
+pub(crate) use qemu::{steady_accelerator, steady_cpu};
 
 use crate::error::Error;
 use crate::setup::services;

@@ -43,6 +43,11 @@ pub(crate) fn steady_cpu() -> String {
     format!("-accel tcg,tb-size=256 -icount shift=0 -cpu {CPU_MODEL}")
 }
 
+/// Returns the accelerator that gives a [`Job`] a CPU like [`steady_cpu`].
+pub(crate) fn steady_accelerator() -> Accel {
+    if kvm_runs_stock_kernels() { Accel::Kvm } else { Accel::Icount }
+}
+
 /// Returns whether hardware-assisted KVM is usable. The software-only kvm_pvm cannot boot stock kernels.
 fn kvm_runs_stock_kernels() -> bool {
     let module = |name: &str| Path::new("/sys/module").join(name).exists();
