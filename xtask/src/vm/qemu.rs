@@ -7,8 +7,7 @@ use super::files::RunDir;
 use super::kernel::Kernel;
 use super::{Accel, Job, share};
 use crate::error::Error;
-use crate::process;
-use crate::setup::services;
+use crate::{lab, process};
 
 /// The CPU model that TCG emulates.
 const CPU_MODEL: &str = "Nehalem,+rdrand,+aes,+pclmulqdq,-cx16";
@@ -57,11 +56,11 @@ fn kvm_runs_stock_kernels() -> bool {
 
 /// Starts qemu. Its three serial ports connect to the sockets `out`, `err` and `ctl` of the run's directory.
 pub(super) fn start(job: &Job, kernel: &Kernel, run: &RunDir, accel: Accel) -> Result<KillOnDrop, Error> {
-    let mut command = share::with_parent_death_signal();
-    let program = services::locate("/usr/bin/qemu-system-x86_64").unwrap_or_else(|| "qemu-system-x86_64".into());
-    command.arg(program).env("LD_LIBRARY_PATH", services::library_path()?);
-    // An unpacked QEMU looks only beside itself, but this machine may already have the firmware.
-    command.args(["-L", "/usr/share/qemu", "-L", "/usr/share/seabios"]);
+    // Debian 13's QEMU looks for its firmware and modules only in /usr, so it must see the unpacked packages there.
+    let mut words = lab::wrap(share::CHILD_PREFIX.map(str::to_owned).into())?;
+    words.push("qemu-system-x86_64".to_owned());
+    let mut command = process::command(&words[0]);
+    command.args(&words[1..]);
     command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
     machine(&mut command, job, accel);
     let append = format!(

@@ -1,7 +1,7 @@
 //! Shares host directories with the guest, using one virtiofsd process for each.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Child;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// The paths of the Rust virtiofsd (Debian 13), then the C one (Debian 12). Order matters because Debian 13 has a
 /// symlink at the old path.
 const SERVERS: [&str; 3] = ["/usr/libexec/virtiofsd", "/usr/bin/virtiofsd", "/usr/lib/qemu/virtiofsd"];
+
+/// The start of a command line that is killed when the spawning thread exits, and that has its own session.
+///
+/// The kernel shares CPU time between sessions (sched(7), "autogroup"). Without its own, the machine would split one
+/// share with all other tests, while each of their containers gets a whole one.
+pub(super) const CHILD_PREFIX: [&str; 5] = ["setpriv", "--pdeathsig", "KILL", "--", "setsid"];
 
 /// Returns the path of virtiofsd, or `None` if it is not installed.
 pub(super) fn server() -> Option<PathBuf> {
@@ -36,8 +42,8 @@ pub(super) enum Cache {
 pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Result<KillOnDrop, Error> {
     let socket = run.file(name);
     let server = server().unwrap_or_else(|| SERVERS[0].into());
-    let mut command = with_parent_death_signal();
-    command.arg(&server).env("LD_LIBRARY_PATH", services::library_path()?);
+    let mut command = process::command(CHILD_PREFIX[0]);
+    command.args(&CHILD_PREFIX[1..]).arg(&server).env("LD_LIBRARY_PATH", services::library_path()?);
     // Use the chroot sandbox, because the default namespace sandbox needs pivot_root, which fails on some hosts.
     if server.ends_with("lib/qemu/virtiofsd") {
         let cache = if matches!(cache, Cache::Always) { "cache=always" } else { "cache=none" };
@@ -59,15 +65,6 @@ pub(super) fn start(run: &RunDir, name: &str, dir: &Path, cache: Cache) -> Resul
         reason: format!("{reason}: {}", run.tail(&format!("{name}.log"), 5)),
     })?;
     Ok(child)
-}
-
-/// Returns a wrapper command. The command given as its arguments is killed when the spawning thread exits.
-pub(super) fn with_parent_death_signal() -> Command {
-    let mut command = process::command("setpriv");
-    // The kernel shares CPU time between sessions (sched(7), "autogroup"). Without its own, the machine would split one
-    // share with all other tests, while each of their containers gets a whole one.
-    command.args(["--pdeathsig", "KILL", "--", "setsid"]);
-    command
 }
 
 fn wait_for(socket: &Path, server: &mut Child) -> Result<(), &'static str> {
