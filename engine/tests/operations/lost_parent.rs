@@ -103,6 +103,9 @@ fn containers_get_the_same_interfaces_back() {
             fixture.reopen();
         }
         until!(fixture.findings().is_empty());
+        // The last finding ends when the interface exists, just before the same repair adds its multicast routes.
+        // Stopping waits for that repair, and keeps a later audit from hiding a route that it has missed.
+        fixture.engine.stop();
         assert_eq!(observe(&fixture), before, "{driver}, Docker: {is_docker}");
         if let Some(tag) = tag {
             assert_eq!(fixture.kernel().sysctls(&Netns::Sandbox(sandboxes[0].clone()), tag)["ipv4/arp_ignore"], "2");
