@@ -54,12 +54,13 @@ impl Tally {
 
 /// Returns the start of the panic message of the test that a `summary` line names, because CI truncates long logs.
 fn panic_message(lines: &[String], summary: &str) -> String {
+    const MAX_LINES: usize = 15;
     let test = summary.rsplit(' ').next().unwrap_or_default();
     let heading = format!("thread '{test}'");
     let Some(start) = lines.iter().rposition(|line| line.contains(&heading)) else { return String::new() };
 
     let mut message = String::new();
-    for line in lines[start..].iter().take(3) {
+    for line in lines[start..].iter().take(MAX_LINES).take_while(|line| !line.contains("backtrace")) {
         message.push('\n');
         message.push_str(&shorten(line));
     }
