@@ -48,8 +48,15 @@ fn guide_works_and_nothing_depends_on_the_package() {
 
     // Docker sees no container on `lan`, and then never calls the plugin again.
     host.ok("docker network prune -f && systemctl stop docker");
-    host.ok("trunkline expose && trunkline check && test $(systemctl show -P ActiveState docker) = inactive");
+    for (command, status) in [("trunkline check", 3), ("trunkline expose", 0)] {
+        let output = host.shell(command);
+        assert_eq!(output.code(), Some(status), "{output}");
+        assert!(output.to_string().contains("hint: start Docker"), "{output}");
+    }
+    assert_eq!(host.ok("systemctl show -P ActiveState docker"), "inactive");
     host.ok("systemctl start docker");
+    let restarted = host.shell("trunkline check").to_string();
+    assert!(!restarted.contains("hint: start Docker"), "{restarted}");
     opens(&laptop, "http://paperless.local", "Paperless");
 
     host.ok("dpkg -P trunkline");

@@ -110,7 +110,8 @@ fn silent_docker_is_unknown_and_needs_no_restart() {
 
     server.node.dockerd.stop().unwrap();
     for command in ["check", "expose"] {
-        until!(output(&server, command).contains("Docker's API socket is off"));
+        let text = output(&server, command);
+        assert!(text.contains("Docker's API socket is off"), "{text}");
     }
 }
 

@@ -45,7 +45,8 @@ pub(crate) struct Exposer {
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// The latest list of the background thread, while it follows the runtimes.
+    /// The latest list of the background thread, while it follows the runtimes. Read it with
+    /// [`Exposer::followed_listing`].
     listing: Option<Listing>,
     /// The services whose endpoint is being changed.
     busy: BTreeSet<String>,
@@ -77,6 +78,8 @@ struct Listing {
     problems: Vec<String>,
     /// The runtimes that have not responded at all.
     silences: Vec<Silence>,
+    /// The runtimes that were not running when the list was made.
+    stopped: BTreeSet<Runtime>,
 }
 
 impl Listing {
@@ -89,6 +92,10 @@ impl Listing {
         }
 
         let runtime = inventory.runtime;
+        let is_running = inventory.is_running();
+        if !is_running {
+            self.stopped.insert(runtime);
+        }
         match result {
             Err(error) if error.kind() != ErrorKind::ConnectionRefused && !describe::is_timeout(&error) => {
                 let hint = format!("check that `{runtime} ps` works");
@@ -97,9 +104,18 @@ impl Listing {
             }
             Err(error) if describe::is_timeout(&error) => self.silences.push(Silence::Slow(runtime)),
             // The runtime is running, but has not confirmed the subscription to its events yet.
-            Ok(()) if inventory.is_running() => self.silences.push(Silence::Slow(runtime)),
+            Ok(()) if is_running => self.silences.push(Silence::Slow(runtime)),
             _ => self.silences.push(Silence::SocketOff(runtime)),
         }
+    }
+
+    /// Replaces what is known about a runtime's containers with the reason that they are unknown.
+    fn mark_silent(&mut self, silence: Silence) {
+        let runtime = silence.runtime();
+        self.containers.retain(|container| container.runtime != runtime);
+        self.known.remove(&runtime);
+        self.silences.retain(|earlier| earlier.runtime() != runtime);
+        self.silences.push(silence);
     }
 
     /// Returns the unresponsive runtimes that are worth reporting. The socket of an unused runtime is often off, so
@@ -146,22 +162,37 @@ impl Exposer {
         let is_complete = |listing: &Listing| {
             self.inventories(timeout).iter().all(|it| listing.known.contains(&it.runtime) || !it.is_running())
         };
-        let followed = self.progress.lock().listing.clone();
-        let listing = followed.filter(is_complete).unwrap_or_else(|| self.read_runtimes(timeout));
+        let listing = self.followed_listing().filter(is_complete).unwrap_or_else(|| self.read_runtimes(timeout));
         let snapshot = self.snapshot(self.engine.exposed().choices()?, &listing);
         Ok(self.report(&snapshot, &listing, |_| true))
     }
 
     /// Describes all containers if the background thread follows them.
     pub(crate) fn followed(&self) -> Option<ExposeReport> {
-        let listing = self.progress.lock().listing.clone()?;
+        let listing = self.followed_listing()?;
         Some(self.report(&self.snapshot(self.engine.exposed().choices().ok()?, &listing), &listing, |_| true))
     }
 
     /// Returns the snapshot as the background thread knows it, without contacting the runtimes.
     pub(crate) fn known_snapshot(&self) -> Option<HostSnapshot> {
-        let listing = self.progress.lock().listing.clone()?;
+        let listing = self.followed_listing()?;
         Some(self.snapshot(self.engine.exposed().choices().ok()?, &listing))
+    }
+
+    /// Returns the background thread's latest list, if it follows the runtimes. Does not contact them.
+    ///
+    /// The thread notices only at its next poll that a runtime has stopped or started. Until then, `check` would find
+    /// no problem with a stopped Docker, or advise starting one that runs, so the list is corrected here.
+    fn followed_listing(&self) -> Option<Listing> {
+        let mut listing = self.progress.lock().listing.clone()?;
+        for inventory in self.inventories(SHORT_TIMEOUT) {
+            if !inventory.is_running() {
+                listing.mark_silent(Silence::SocketOff(inventory.runtime));
+            } else if listing.stopped.contains(&inventory.runtime) {
+                listing.mark_silent(Silence::Slow(inventory.runtime));
+            }
+        }
+        Some(listing)
     }
 
     /// Plans the services of `listing` under `choices`.

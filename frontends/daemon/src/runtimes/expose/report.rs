@@ -106,13 +106,13 @@ impl Exposer {
 
     /// Returns whether the background thread currently follows `runtime`.
     pub(crate) fn follows(&self, runtime: model::Runtime) -> bool {
-        self.progress.lock().listing.as_ref().is_some_and(|listing| listing.known.contains(&runtime))
+        self.followed_listing().is_some_and(|listing| listing.known.contains(&runtime))
     }
 
     /// Returns why the background thread does not know the containers of a runtime that is in use.
     pub(crate) fn silences(&self) -> Vec<Silence> {
         let endpoints = self.engine.exposed().endpoints();
-        self.progress.lock().listing.as_ref().map(|listing| listing.relevant_silences(&endpoints)).unwrap_or_default()
+        self.followed_listing().map(|listing| listing.relevant_silences(&endpoints)).unwrap_or_default()
     }
 
     /// Returns the IDs of the containers that are exposed whenever they run. Does not contact the runtimes.
@@ -132,7 +132,7 @@ impl Exposer {
                 return vec![finding(Subject::Check, "expose", message)];
             }
         };
-        let Some(listing) = self.progress.lock().listing.clone() else { return Vec::new() };
+        let Some(listing) = self.followed_listing() else { return Vec::new() };
 
         let network = &choices.network;
         if let Err(error) = self.engine.exposed().network(network) {
