@@ -55,6 +55,7 @@ pub(crate) fn joining_client(ca_hash: [u8; 32]) -> Result<ClientConfig> {
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
+#[expect(deprecated, reason = "ring lacks post-quantum algorithms, but other crates already require it")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -93,6 +93,7 @@ impl Identity {
         let fingerprint: Vec<_> = digest(&SHA256, leaf).as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
 
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| tls_error("the key file contains no PEM key"))?;
+        #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but other crates already require it")]
         let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(tls_error)?;
         let config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(tls_error)?;

@@ -15,6 +15,7 @@ pub(super) fn connect<S: Read + Write>(socket: S, host: &str) -> io::Result<Stre
     };
     let name = ServerName::try_from(name.unwrap_or(host).to_owned()).map_err(io::Error::other)?;
 
+    #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but other crates already require it")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms.supported_schemes()));
     let config = ClientConfig::builder_with_provider(provider)

@@ -68,6 +68,7 @@ impl Files {
 
     fn read(&self, alpn: &[u8]) -> Result<ClientConfig, Error> {
         let roots = roots(&self.authorities)?;
+        #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but other crates already require it")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
