@@ -50,9 +50,17 @@ pub fn local_default_pools() -> Vec<SplitPool> {
     (17..=31).map(|b| v4(172, b, 16)).chain([v4(192, 168, 20)]).collect()
 }
 
-/// Returns Docker's default pools for multi-host networks: 10.0.0.0/8 split into /24s (Moby's `ipamutils`).
+/// Returns the default pools for multi-host networks, which are split into /24s.
+///
+/// Other allocators cannot see an overlay's subnet, and a container that has the same one twice does not start. Swarm
+/// begins at 10.0.0.0, as does a Docker whose pool is 10.0.0.0/8, and Podman at 10.88.0.0. Kubernetes commonly has
+/// 10.42.0.0/15, 10.96.0.0/12, 10.128.0.0/14 or 10.244.0.0/16. Those parts are therefore the last resort.
 pub fn global_default_pools() -> Vec<SplitPool> {
-    vec![SplitPool { base: IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8)), size: 24 }]
+    let pool = |second, length| SplitPool {
+        base: IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, second, 0, 0), length)),
+        size: 24,
+    };
+    vec![pool(199, 16), pool(160, 11), pool(0, 8)]
 }
 
 /// Splits a locally assigned unique local prefix (RFC 4193 section 3.1) into /64s.

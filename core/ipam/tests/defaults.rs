@@ -143,6 +143,14 @@ fn released_subnet_is_reused() {
 }
 
 #[test]
+fn overlays_get_the_subnets_of_other_allocators_last() {
+    let next = |taken: &[&str]| Space::new().next_default_global_v4(&nets(taken)).unwrap();
+    assert_eq!(next(&[]), net("10.199.0.0/24"));
+    assert_eq!(next(&["10.192.0.0/10"]), net("10.160.0.0/24"));
+    assert_eq!(next(&["10.128.0.0/9"]), net("10.0.0.0/24"));
+}
+
+#[test]
 fn ipv6_defaults_come_from_the_callers_ula_prefix() {
     let ula: Ipv6Net = "fd12:3456:789a::/48".parse().unwrap();
     let mut space = Space::new();

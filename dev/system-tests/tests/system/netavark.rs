@@ -347,7 +347,7 @@ fn setup_supports_overlay_and_passthru() {
     let overlay =
         network("ov", json!({"driver": "trunkline-overlay", "options": null, "subnets": null, "internal": true}));
     let created = fixture.create(&overlay);
-    assert_eq!(created["subnets"], json!([{"subnet": "10.0.0.0/24", "gateway": "10.0.0.1"}]));
+    assert_eq!(created["subnets"], json!([{"subnet": "10.199.0.0/24", "gateway": "10.199.0.1"}]));
     let one = Host::new("one").unwrap();
     let two = Host::new("two").unwrap();
     for (id, container) in [("c1", &one), ("c2", &two)] {
@@ -357,7 +357,7 @@ fn setup_supports_overlay_and_passthru() {
             &attachment(id, &created, json!({})),
         );
     }
-    ping(&one, "10.0.0.3");
+    ping(&one, "10.199.0.3");
     // `mode` is the option name of Podman's built-in driver. A passthru endpoint shares its parent's MAC address.
     let passthru = network("p", json!({"network_interface": "eth0", "options": {"mode": "passthru"}}));
     let created = fixture.create(&passthru);

@@ -179,7 +179,7 @@ fn names_and_addresses_are_unique_across_hosts() {
     cluster.converge("net", 5);
     let default = cluster.ok(0, "network create -d overlay first");
     assert_eq!(default.len(), 64);
-    assert_eq!(cluster.ok(0, "network inspect -f {{.subnets}} first").matches("10.0.0.0/24").count(), 1);
+    assert_eq!(cluster.ok(0, "network inspect -f {{.subnets}} first").matches("10.199.0.0/24").count(), 1);
 }
 
 /// Creates the same overlay on two dual-stack hosts that share no store, and checks connectivity.
