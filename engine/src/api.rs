@@ -36,7 +36,8 @@ use crate::docker::handoff::{JoinedLink, RuntimeEndpoint};
 use crate::docker::pool::{Pool, PoolRequest};
 use crate::docker::runtime_names::{BoundContainer, BoundNetwork};
 use crate::docker::{
-    binding, create_network, dhcp_ipam, handoff, naming, pool, remove_network, runtime_names, session, static_ipam,
+    binding, create_network, dhcp_ipam, dry_run, handoff, naming, pool, remove_network, runtime_names, session,
+    static_ipam,
 };
 use crate::endpoints::attach::pipeline;
 use crate::endpoints::exposed::Exposed;
@@ -245,7 +246,7 @@ impl Engine {
     ///
     /// Returns the errors of [`Engine::create_network`] that can be detected in advance.
     pub fn plan_network(&self, spec: &NetworkSpec) -> Result<DryRun, Error> {
-        create::plan_network(&self.cx, &self.managers, spec)
+        dry_run::plan_network(&self.cx, &self.managers, spec)
     }
 
     /// Changes a network's settings on every host. With `dry_run`, only validates and reports the changes.

@@ -67,6 +67,14 @@ pub(crate) fn update_endpoint(cx: &Context, endpoint: &Endpoint) -> Result<(), E
     }
 }
 
+/// Works like [`update_endpoint`], but never waits for a shared store.
+pub(crate) fn update_without_waiting(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    match cx.records.origin() {
+        Some(_) => update_locally(cx, endpoint),
+        None => rewrite_endpoint(cx, endpoint, &[]),
+    }
+}
+
 /// Updates an endpoint's names, labels or readiness on this host, and leaves the shared store to [`publish_endpoints`].
 /// The caller must hold the endpoint's lock.
 pub(crate) fn update_locally(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {

@@ -7,7 +7,8 @@ use ledger::{Holder, PreviousAssignment, Reach};
 use model::request::EndpointSpec;
 use model::{
     AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, EndpointRoute,
-    ErrorCode, Labels, LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts, Runtime,
+    ErrorCode, Ipv6Sysctls, Labels, LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
+    Runtime,
 };
 
 use crate::context::this_host::ThisHost;
@@ -36,6 +37,8 @@ pub(crate) struct EndpointRequest {
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
     pub(crate) container: Container,
+    /// See [`Endpoint::sysctls`].
+    pub(crate) sysctls: Ipv6Sysctls,
     /// See [`Endpoint::identified`].
     pub(crate) identified: bool,
     /// The containers that Docker may be connecting. See [`crate::addresses::docker_assignments`].
@@ -179,6 +182,7 @@ impl EndpointRequest {
             identified: self.identified,
             not_ready: false,
             learned: Vec::new(),
+            sysctls: self.sysctls,
             fixed: false,
             static_mac: false,
             given_web_port: None,

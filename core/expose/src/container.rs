@@ -86,6 +86,18 @@ impl Container {
         last.split([':', '@']).next().unwrap_or_default()
     }
 
+    /// Returns its [program](Self::program) without the project. Compose calls the images that it builds
+    /// `PROJECT-SERVICE`, and podman-compose calls them `PROJECT_SERVICE`.
+    pub(crate) fn application(&self) -> &str {
+        let program = self.program();
+        if let Some((project, service)) = self.service()
+            && program.strip_prefix(project).and_then(|rest| rest.strip_prefix(['-', '_'])) == Some(service)
+        {
+            return service;
+        }
+        program
+    }
+
     /// Returns whether its label opts out. Any value but `true` does, so that a typo exposes nothing.
     pub(crate) fn has_opted_out(&self) -> bool {
         let value = self.labels.get(EXPOSE_LABEL).map(|value| value.trim_start_matches(Labels::FROM_IMAGE));

@@ -7,7 +7,7 @@ use model::web::{UrlSettings, WebPort};
 use model::{Endpoint, PortProtocol, PublishedPorts, mdns};
 use serde::{Deserialize, Serialize};
 
-use crate::{Choices, Container, Decision, Lan, Service, Skip};
+use crate::{Choices, Decision, Lan, Service, Skip};
 
 /// The URL of a service, and what identifies that service if both its project and its container are renamed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl GivenUrl {
         }
 
         let name = service.names.first()?.clone();
-        let program = program_of(&service.container).to_owned();
+        let program = service.container.application().to_owned();
         let labels = UrlSettings::of_labels(&service.container.labels).unwrap_or_default();
         Some(Self { name, web: service.web, labels, program, published: service.published.clone() })
     }
@@ -121,7 +121,7 @@ impl Choices {
     /// only leads to a warning, and never moves the URL.
     fn is_renamed(&self, key: &str, given: &GivenUrl, service: &Service, lan: &Lan) -> bool {
         let container = &service.container;
-        if service.pid.is_none() || program_of(container) != given.program || !self.holds(key, &given.name) {
+        if service.pid.is_none() || container.application() != given.program || !self.holds(key, &given.name) {
             return false;
         }
 
@@ -197,12 +197,4 @@ fn is_given_up(given: &GivenUrl, service: &Service, services: &[Service]) -> boo
     let has_sidecars = services.iter().any(|other| other.behind.as_ref() == Some(&container.name));
     let is_placeholder = has_sidecars && !given.is_among(&service.published) && !container.declares(given.web);
     is_placeholder || (service.is_left_out && !container.has_image_opted_out())
-}
-
-/// Returns the container's program. Compose calls the images that it builds `PROJECT-SERVICE`.
-fn program_of(container: &Container) -> &str {
-    match container.service() {
-        Some((project, service)) if container.program() == format!("{project}-{service}") => service,
-        _ => container.program(),
-    }
 }

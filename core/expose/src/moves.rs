@@ -2,6 +2,8 @@
 //!
 //! The choices are keyed by `PROJECT/SERVICE`, and Compose names a project after its folder. A service in a new folder
 //! would therefore lose its URL and its flags, and `--all` would expose it even if the user had left it out.
+//!
+//! Unrelated applications can take turns with a name such as `app`, so the name counts only together with the image.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use crate::choices::Selection;
 use crate::sidecars::Group;
 use crate::{Choices, Container, Decision, Service, Target};
 
-/// The latest container of a service. As in the ledger, its runtime and its name identify it across Compose projects.
+/// The latest container of a service. Its runtime, its name and its program identify it across Compose projects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Its runtime.
@@ -21,19 +23,40 @@ pub struct Identity {
     pub name: String,
     /// Its full ID, which stays the same if it is renamed.
     pub id: String,
+    /// The name of its image, without the registry, the tag and the project.
+    pub program: String,
+}
+
+impl Identity {
+    fn of(container: &Container) -> Self {
+        let program = container.application().to_owned();
+        Self { runtime: container.runtime, name: container.name.clone(), id: container.id.clone(), program }
+    }
+
+    fn has_name(&self, runtime: Runtime, name: &str) -> bool {
+        self.runtime == runtime && self.name == name
+    }
+
+    /// Returns whether `container` is this container or its replacement.
+    fn matches(&self, container: &Container) -> bool {
+        self.has_name(container.runtime, &container.name) && self.program == container.application()
+    }
 }
 
 impl Choices {
-    /// Passes the records of each service without a container to the new service that has that container's name.
+    /// Passes the records of each service without a container to the new service that replaces that container.
     pub fn follow_moves(&mut self, containers: &[Container]) {
         let mut moved = Vec::new();
         for container in containers.iter().filter(|container| !container.is_one_off()) {
             let key = container.key();
+            if self.has_taken_name(container) {
+                self.change_key(&key, None);
+            }
             if !self.identities.contains_key(&key)
-                && let Some(old) = self.key_of(container.runtime, &container.name).cloned()
+                && let Some(old) = self.find_key(|known| known.matches(container))
                 && containers.iter().all(|other| other.key() != old)
             {
-                self.change_key(&old, &key);
+                self.change_key(&old, Some(&key));
                 moved.push(container);
             }
         }
@@ -49,8 +72,17 @@ impl Choices {
         }
     }
 
-    fn change_key(&mut self, old: &str, new: &str) {
-        if self.excludes(old) {
+    /// Returns whether `container` has the key of another application. Without a project, a key is only a name.
+    fn has_taken_name(&self, container: &Container) -> bool {
+        let Some(known) = self.identities.get(&container.key()) else { return false };
+        container.service().is_none() && known.runtime == container.runtime && !known.matches(container)
+    }
+
+    /// Moves the records of the service `old` to the key `new`, or drops them.
+    fn change_key(&mut self, old: &str, new: Option<&str>) {
+        if let Some(new) = new
+            && self.excludes(old)
+        {
             self.excluded.insert(new.to_owned());
         }
         self.excluded.remove(old);
@@ -65,16 +97,17 @@ impl Choices {
         move_entry(&mut self.sidecars, old, new);
     }
 
-    /// Returns the key of the service whose latest container has this `runtime` and `name`.
-    pub(crate) fn key_of(&self, runtime: Runtime, name: &str) -> Option<&String> {
-        let (key, _) = self.identities.iter().find(|(_, known)| known.runtime == runtime && known.name == name)?;
-        Some(key)
+    /// Returns the key of the service whose latest container passes `test`.
+    pub(crate) fn find_key(&self, test: impl Fn(&Identity) -> bool) -> Option<String> {
+        let (key, _) = self.identities.iter().find(|(_, known)| test(known))?;
+        Some(key.clone())
     }
 
     /// Returns whether the endpoint of `target` still has the key that its service had before a move.
     pub(crate) fn has_moved(&self, target: &Target) -> bool {
+        let Some(runtime) = target.exposed.runtime else { return false };
         !self.identities.contains_key(&target.exposed.service)
-            && target.exposed.runtime.is_some_and(|runtime| self.key_of(runtime, target.name()).is_some())
+            && self.identities.values().any(|known| known.has_name(runtime, target.name()))
     }
 
     /// Returns whether the service `key` belongs to another runtime. Docker and Podman can both have a `wiki`.
@@ -91,10 +124,8 @@ impl Choices {
                 continue;
             }
 
-            let identity =
-                Identity { runtime: container.runtime, name: container.name.clone(), id: container.id.clone() };
-            self.identities.retain(|_, other| other.runtime != identity.runtime || other.name != identity.name);
-            self.identities.insert(key, identity);
+            self.identities.retain(|_, other| !other.matches(container));
+            self.identities.insert(key, Identity::of(container));
         }
     }
 
@@ -102,13 +133,14 @@ impl Choices {
     /// replica.
     fn has_other_container(&self, container: &Container, services: &[Service]) -> bool {
         let Some(known) = self.identities.get(&container.key()) else { return false };
-        let is_recorded = |other: &Container| other.runtime == known.runtime && other.name == known.name;
+        let is_recorded = |other: &Container| known.has_name(other.runtime, &other.name);
         !is_recorded(container) && services.iter().any(|service| is_recorded(&service.container))
     }
 }
 
-fn move_entry<T>(records: &mut BTreeMap<String, T>, old: &str, new: &str) {
-    if let Some(record) = records.remove(old) {
+fn move_entry<T>(records: &mut BTreeMap<String, T>, old: &str, new: Option<&str>) {
+    let record = records.remove(old);
+    if let Some((new, record)) = new.zip(record) {
         records.insert(new.to_owned(), record);
     }
 }

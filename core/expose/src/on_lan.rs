@@ -107,6 +107,8 @@ impl Choices {
     }
 
     /// Returns the key under which the container of an ordinary `endpoint` has been exposed.
+    ///
+    /// An endpoint does not know its image, so only [`Self::follow_moves`] can recognize a service under a new key.
     fn former_key(&self, endpoint: &Endpoint) -> Option<String> {
         let labels = &endpoint.options.labels;
         let runtime = endpoint.owner.as_ref()?.runtime;
@@ -115,12 +117,15 @@ impl Choices {
             return None;
         }
 
-        if let Some((project, service)) = labels.project().zip(labels.get(compose::SERVICE)) {
-            let key = format!("{project}/{service}");
-            if self.identities.get(&key).is_some_and(|known| known.runtime == runtime) {
-                return Some(key);
-            }
+        let key = match labels.project().zip(labels.get(compose::SERVICE)) {
+            Some((project, service)) => format!("{project}/{service}"),
+            None => name.to_string(),
+        };
+        if self.identities.get(&key).is_some_and(|known| known.runtime == runtime) {
+            return Some(key);
         }
-        self.key_of(runtime, name.as_str()).cloned()
+        // Podman reveals a container's labels only after it has started.
+        let id = endpoint.container.id.as_ref()?;
+        self.find_key(|known| known.id == id.as_str())
     }
 }

@@ -193,6 +193,14 @@ impl Slot {
     pub(crate) fn add_tenancy(&mut self, new: Tenancy) {
         self.tenancies.retain(|old| !old.assignment.holder.is_same_container(&new.assignment.holder));
 
+        // The user has given the address to another container. A removed one that once asked for it would otherwise
+        // outrank that container as soon as it is recreated without the request, as it is after a migration.
+        if new.assignment.fixed {
+            for old in self.tenancies.iter_mut().filter(|old| old.keep != Keep::UntilRemoved) {
+                old.assignment.fixed = false;
+            }
+        }
+
         // A full slot drops its weakest tenancy, but never the one that has the leases. Among equals, it drops the
         // latest. Otherwise, a series of jobs would push out the container that had the address before them.
         let leaseholder = self.leases.as_ref().map(|kept| kept.tenancy);

@@ -32,6 +32,9 @@ pub struct Container {
     /// Whether the runtime has reported that the container has `CAP_NET_ADMIN`, so that it may be a router.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub net_admin: bool,
+    /// Whether the container's configured sysctls disable IPv6. It is absent unless they have been read from Docker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disables_ipv6: Option<bool>,
 }
 
 impl Container {

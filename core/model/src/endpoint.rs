@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::web::{UrlSettings, WebPort};
 use crate::{
-    Container, EndpointId, EndpointOptions, ExposedTarget, HostId, LinkName, MacAddr, Name, NamespaceId, Network,
-    NetworkId, Owner, PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
+    Container, EndpointId, EndpointOptions, ExposedTarget, HostId, Ipv6Sysctl, Ipv6Sysctls, LinkName, MacAddr, Name,
+    NamespaceId, Network, NetworkId, Owner, PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
 };
 
 /// The addresses of an endpoint. Field names match libnetwork's records.
@@ -168,12 +168,15 @@ pub struct Endpoint {
     pub name: Name,
     /// ID of the endpoint's network.
     pub network: NetworkId,
-    /// IP and MAC addresses.
+    /// The IP and MAC addresses that are reserved for the endpoint. See [`Self::addresses`].
     pub ep_iface: EndpointInterface,
     /// The interface's other IPv6 addresses, such as those from SLAAC and DHCPv6, as its host last observed them.
     /// They have no claims. See [`Self::ips`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub learned: Vec<Ipv6Net>,
+    /// The container's own sysctls for the interface, which outrank the network's.
+    #[serde(default, skip_serializing_if = "Ipv6Sysctls::is_empty")]
+    pub sysctls: Ipv6Sysctls,
     /// ID of the endpoint's host.
     pub host: HostId,
     /// VTEP address of the endpoint's host. The field name matches libnetwork's records.
@@ -287,7 +290,26 @@ impl Endpoint {
 
     /// Returns whether the endpoint takes IPv6 addresses from the routers of its `network`.
     pub fn accepts_ra(&self, network: &Network) -> bool {
-        network.settings.accept_ra && self.exposed.is_none()
+        let has_opted_out = self.disables_ipv6() || self.sysctls.get(&Ipv6Sysctl::AcceptRa) == Some(&0);
+        network.settings.accept_ra && self.exposed.is_none() && !has_opted_out
+    }
+
+    /// Returns whether the container has disabled IPv6 on the interface.
+    pub fn disables_ipv6(&self) -> bool {
+        Ipv6Sysctl::DisableIpv6.is_on(&self.sysctls)
+    }
+
+    /// Returns whether the container's sysctls allow the family of `address`.
+    pub fn allows_family_of(&self, address: IpAddr) -> bool {
+        address.is_ipv4() || !self.disables_ipv6()
+    }
+
+    /// Returns the assigned addresses that the interface has.
+    ///
+    /// Podman and older versions of Docker disable IPv6 only after the attach, and keep the address in their own
+    /// records. It therefore stays reserved in [`Self::ep_iface`], or those records would lead to another container.
+    pub fn addresses(&self) -> impl Iterator<Item = IpNet> {
+        self.ep_iface.addresses().filter(|address| self.allows_family_of(address.addr()))
     }
 
     /// Returns whether the endpoint has a guard on its `network`. An exposed one is out of any container's reach.
@@ -295,7 +317,8 @@ impl Endpoint {
         network.settings.guards(&self.container) && self.exposed.is_none()
     }
 
-    /// Returns the addresses by which DNS, host access and policies know the endpoint on its `network`.
+    /// Returns the addresses that the endpoint may use on its `network`. Policies need them all, even if the container
+    /// has disabled IPv6, because it may be able to enable it again.
     pub fn ips(&self, network: &Network) -> Vec<IpAddr> {
         self.ep_iface.addresses().chain(self.learned_on(network)).map(|address| address.addr()).collect()
     }

@@ -20,6 +20,9 @@ pub struct Subnet {
     /// Default gateway for endpoints. A gateway outside the subnet is treated as on-link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
+    /// Whether the user asked for no gateway, by naming the subnet's own address as one. None is then assumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_gateway: bool,
     /// Disjoint ranges for dynamic allocation, in order of preference. If empty, the whole subnet is used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<AddressRange>,
@@ -81,6 +84,7 @@ impl Subnet {
         Self {
             prefix,
             gateway: None,
+            no_gateway: false,
             ranges: Vec::new(),
             aux: BTreeMap::new(),
             space: SubnetSpace::default(),
@@ -110,16 +114,24 @@ impl Subnet {
 
     /// Returns the first host address, which is conventionally the router's.
     ///
-    /// Returns `None` if the subnet has only one or two addresses.
+    /// Returns `None` if the subnet has only one or two addresses, or if the user asked for no gateway.
     pub fn presumed_router(&self) -> Option<IpAddr> {
-        if self.is_tiny() {
+        if self.is_tiny() || self.no_gateway {
             return None;
         }
         self.prefix.hosts().take(2).find(|host| *host != self.prefix.addr())
     }
 
-    /// Returns whether the subnet has at most two addresses.
-    fn is_tiny(&self) -> bool {
+    /// Interprets a gateway at the subnet's own address, which no router can have, as a request for none.
+    pub(crate) fn resolve_no_gateway(&mut self) {
+        if self.gateway == Some(self.prefix.addr()) && !self.is_tiny() {
+            self.gateway = None;
+            self.no_gateway = true;
+        }
+    }
+
+    /// Returns whether the subnet has at most two addresses, all of which are usable (RFC 3021).
+    pub fn is_tiny(&self) -> bool {
         self.prefix.prefix_len() >= self.prefix.max_prefix_len() - 1
     }
 

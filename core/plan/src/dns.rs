@@ -119,13 +119,13 @@ fn overlay_route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
     }
 
     let server = well_known(network)?;
-    let addresses: Vec<_> = endpoint.ep_iface.addresses().collect();
+    let addresses: Vec<_> = endpoint.addresses().collect();
     let gateway = endpoint::gateway(network, &addresses, server.is_ipv6())?;
     Some(Route::new(server.into(), Some(gateway)))
 }
 
 fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route> {
-    if !endpoint.ep_iface.addresses().any(|own| own.addr().is_ipv6() == server.is_ipv6()) {
+    if !endpoint.addresses().any(|own| own.addr().is_ipv6() == server.is_ipv6()) {
         return None;
     }
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{Endpoint, EndpointRoute, Network, Runtime};
 
-use crate::macvlan_ipvlan;
 use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Route, Sysctl};
+use crate::{macvlan_ipvlan, sysctls};
 
 /// The only prefix length that endpoints accept in advertised routes (RFC 4191), which is that of Thread networks.
 ///
@@ -46,20 +46,13 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     }
 
     let plan = LinkPlan {
-        sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), endpoint.accepts_ra(network)),
-        addresses: endpoint.ep_iface.addresses().collect(),
+        sysctls: sysctls::to_writes(&sysctls::planned(network, endpoint)),
+        addresses: endpoint.addresses().collect(),
         dad: settings.dad,
         routes,
         ..LinkPlan::new(link)
     };
     if endpoint.exposed.is_some() { crate::exposed::link(plan) } else { plan }
-}
-
-/// Returns whether to enable IPv6. It stays enabled on an interface without addresses, which the container configures.
-fn wants_ipv6(network: &Network, endpoint: &Endpoint) -> bool {
-    let interface = &endpoint.ep_iface;
-    let has_ipv6_route = endpoint.routes.iter().flatten().any(|route| route.destination.addr().is_ipv6());
-    interface.addrv6.is_some() || interface.addr.is_none() || endpoint.accepts_ra(network) || has_ipv6_route
 }
 
 /// Returns the IPv6 sysctls for a link that ignores router advertisements.
@@ -70,22 +63,6 @@ pub(crate) fn static_ipv6_sysctls(ipv6: bool) -> Vec<Sysctl> {
     vec![Sysctl::ipv6("disable_ipv6", "0"), Sysctl::ipv6("accept_ra", "0"), Sysctl::ipv6("autoconf", "0")]
 }
 
-/// Returns the IPv6 sysctls to write while the link is down. Autoconfiguration is enabled only with `accept_ra`.
-pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
-    if !ipv6 || !accept_ra {
-        return static_ipv6_sysctls(ipv6);
-    }
-
-    // The limits come first, because Docker's interfaces are already up.
-    vec![
-        Sysctl::ipv6("accept_ra_rt_info_min_plen", &ADVERTISED_PREFIX_LEN.to_string()),
-        Sysctl::ipv6("accept_ra_rt_info_max_plen", &ADVERTISED_PREFIX_LEN.to_string()),
-        Sysctl::ipv6("disable_ipv6", "0"),
-        Sysctl::ipv6("accept_ra", "1"),
-        Sysctl::ipv6("autoconf", "1"),
-    ]
-}
-
 /// Returns the routes through an endpoint's interface that the container's own connections can use.
 pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     if endpoint.exposed.is_some() { Vec::new() } else { offered_routes(network, endpoint) }
@@ -93,7 +70,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
 
 /// Returns the routes that the network and the DHCP lease offer to an endpoint.
 pub(crate) fn offered_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
-    let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
+    let local: Vec<IpNet> = endpoint.addresses().collect();
     let mut chosen = base_routes(network, endpoint);
     for via in network.settings.via_used_by(&endpoint.ep_iface) {
         // A runtime's own default route would lead to the subnet's gateway instead.
@@ -106,6 +83,7 @@ pub(crate) fn offered_routes(network: &Network, endpoint: &Endpoint) -> Vec<Rout
 
     let mut routes = add_next_hop_routes(chosen, &local);
     routes.extend(crate::multicast::routes(network, endpoint));
+    routes.retain(|route| endpoint.allows_family_of(route.destination.addr()));
     routes
 }
 
@@ -140,7 +118,7 @@ fn is_on_link_to(route: &Route, address: IpAddr) -> bool {
 }
 
 fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
-    let addresses: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
+    let addresses: Vec<IpNet> = endpoint.addresses().collect();
     if let Some(requested) = &endpoint.routes {
         return requested.iter().map(|route| custom_route(network, endpoint, &addresses, route)).collect();
     }

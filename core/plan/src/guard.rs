@@ -54,7 +54,7 @@ pub fn links(network: &Network, endpoint: &Endpoint, parent_mtu: Option<u32>) ->
 
     let port = Link { mtu, ..Link::new(exact_name(PORT)?, LinkKind::Veth(None), own.tag, alias(PORT)) };
 
-    let plan = |link| LinkPlan { sysctls: crate::endpoint::ipv6_sysctls(false, false), ..LinkPlan::new(link) };
+    let plan = |link| LinkPlan { sysctls: crate::endpoint::static_ipv6_sysctls(false), ..LinkPlan::new(link) };
     Some([plan(uplink), plan(port)])
 }
 

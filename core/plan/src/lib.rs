@@ -47,6 +47,7 @@ pub mod replies;
 pub mod routed;
 pub mod shaping;
 mod show;
+pub mod sysctls;
 mod test_link;
 pub mod wireguard;
 

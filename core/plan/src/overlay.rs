@@ -152,7 +152,7 @@ pub fn bridge_mac(network: &Network) -> MacAddr {
 
 fn bridge_sysctls(network: &Network) -> Vec<Sysctl> {
     let mut sysctls = vec![Sysctl::ipv4("forwarding", "1")];
-    sysctls.extend(crate::endpoint::ipv6_sysctls(network.ipv6(), false));
+    sysctls.extend(crate::endpoint::static_ipv6_sysctls(network.ipv6()));
     sysctls
 }
 
@@ -209,7 +209,7 @@ pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: Strin
     LinkPlan {
         master: Some(port),
         // A port needs no IP addresses. With IPv6, each would add routes that make adding the next one slower.
-        sysctls: crate::endpoint::ipv6_sysctls(false, false),
+        sysctls: crate::endpoint::static_ipv6_sysctls(false),
         ..LinkPlan::new(link)
     }
 }
@@ -262,7 +262,7 @@ fn gateway_sysctls(ipv6: bool, publishes: bool) -> Vec<Sysctl> {
         sysctls.push(Sysctl::ipv4("route_localnet", "1"));
     }
 
-    sysctls.extend(crate::endpoint::ipv6_sysctls(ipv6, false));
+    sysctls.extend(crate::endpoint::static_ipv6_sysctls(ipv6));
     if ipv6 {
         sysctls.push(Sysctl::ipv6("accept_redirects", "0"));
     }
@@ -343,12 +343,13 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
     let link = Link { mac: derived_mac(addresses), ..Link::new(link_name, kind, tag, alias) };
 
     let mut addresses = addresses.to_vec();
+    addresses.retain(|address| endpoint.allows_family_of(address.addr()));
     if supplements_docker(endpoint) {
         addresses.retain(|address| address.addr().is_ipv6());
     }
 
     LinkPlan {
-        sysctls: crate::endpoint::ipv6_sysctls(addresses.iter().any(|a| a.addr().is_ipv6()), false),
+        sysctls: crate::endpoint::static_ipv6_sysctls(addresses.iter().any(|a| a.addr().is_ipv6())),
         routes: addresses.iter().filter_map(|assigned| egress_route(endpoint, assigned)).collect(),
         addresses,
         ..LinkPlan::new(link)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipam::{Claim, Family};
 use ipnet::{IpNet, Ipv4Net};
 use ledger::{Input, PreviousAssignment, Slot};
-use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
+use model::{Endpoint, EndpointInterface, ErrorCode, Ipv6Sysctl, MacAddr, MacPolicy, Network, Runtime};
 
 use crate::addresses::{choice, previous, slots};
 use crate::error::outage::Outage;
@@ -19,8 +19,28 @@ pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address:
     registry.addresses.claim(network, address).map_err(|error| name_holder(registry, network, address, error))
 }
 
-/// Replaces `error` with one that names the endpoint that uses `address`, if there is one.
+/// Says how to free `address` if it is the network's gateway, which may be a default that the user never chose.
+fn gateway_hint(network: &Network, address: IpAddr) -> Option<String> {
+    let subnet = network.subnet_of(address).filter(|subnet| subnet.gateway == Some(address) && !subnet.learned)?;
+    // These networks let a container have the gateway's address, so it is in use for another reason.
+    if schema::origin::is_defined_by_cni(&network.labels) {
+        return None;
+    }
+
+    let mut hint = "choose another address, or create the network with another --gateway".to_owned();
+    let is_dockers = network.labels.contains_key(&Runtime::Docker.network_label());
+    if is_dockers && !network.settings.driver.is_overlay() && !network.settings.dhcp && !subnet.is_tiny() {
+        hint.push_str(&format!(", or with --gateway {} for none", subnet.prefix.addr()));
+    }
+    Some(hint)
+}
+
+/// Replaces `error` with one that says more about the gateway or the endpoint that has `address`, if there is one.
 fn name_holder(registry: &Registry, network: &Network, address: IpAddr, error: Error) -> Error {
+    if let Some(hint) = gateway_hint(network, address) {
+        return Error::Conflict(error.code(), format!("{error}; hint: {hint}"));
+    }
+
     let key = schema::claim_key(network, address);
     let holder = registry.endpoints.values().chain(registry.remote.values()).find(|endpoint| {
         endpoint.ep_iface.addresses().any(|own| own.addr() == address)
@@ -225,7 +245,7 @@ fn claim_each(
         }
     }
 
-    let has_ipv6 = network.ipv6() && request.exposed.is_none();
+    let has_ipv6 = network.ipv6() && request.exposed.is_none() && !Ipv6Sysctl::DisableIpv6.is_on(&request.sysctls);
     for (family, enabled) in [(Family::Ipv4, network.ipv4()), (Family::Ipv6, has_ipv6)] {
         if enabled && !claims.iter().any(|claim| Family::of_net(&claim.subnet) == family) {
             let ranges = choice::family_ranges(registry, network, family);

@@ -66,6 +66,7 @@ pub(crate) fn bind_network(
     }
 
     let mut spec = network.spec.clone();
+    spec.labels.insert(Runtime::Docker.network_label(), network.id.clone());
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
     let pools = pending_pools::take_pools(cx, &mut spec)?;
@@ -175,7 +176,8 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
                 // Another host has just taken the name or the chosen subnet, or is giving it up.
                 Ok(None)
             } else if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL) {
-                join_tentatively(cx, request, error)
+                let twin = find_twin(cx, &request.definition, error)?;
+                join(cx, request, &twin, BindingState::Tentative)
             } else {
                 Err(error)
             }
@@ -192,7 +194,6 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
         spec.name = generated_name(id);
     }
 
-    spec.labels.insert(Runtime::Docker.network_label(), (*id).to_owned());
     if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
         let mut settings: Vec<String> = definition.given_subnets().map(|subnet| subnet.to_string()).collect();
         if definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED.key) {
@@ -255,7 +256,7 @@ fn highest_first(subnet: IpNet) -> Vec<AddressRange> {
 
 /// Fails if a network other than `joined` has one of the pools that the user specified, because address requests name
 /// only the pool.
-fn check_pools_unused(cx: &Context, definition: &Definition, joined: Option<&Network>) -> Result<(), Error> {
+pub(super) fn check_pools_unused(cx: &Context, definition: &Definition, joined: Option<&Network>) -> Result<(), Error> {
     let registry = cx.registry.lock();
     let mut given = definition.pools.iter().filter(|pool| !definition.chosen.contains(&pool.subnet));
     let owned = given.find_map(|pool| {
@@ -280,9 +281,8 @@ fn check_pools_unused(cx: &Context, definition: &Definition, joined: Option<&Net
     Err(Error::Conflict(ErrorCode::SubnetOverlap, message))
 }
 
-/// Binds to the network that caused `conflict`, if the runtime's network could turn out to have the same name.
-fn join_tentatively(cx: &Context, request: &Request<'_>, conflict: Error) -> Attempt {
-    let definition = &request.definition;
+/// Returns the network that caused `conflict`, if the runtime's network could turn out to have the same name.
+pub(super) fn find_twin(cx: &Context, definition: &Definition, conflict: Error) -> Result<Network, Error> {
     let known = runtime_names::bound_networks(cx);
     let mut candidates: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
     let given: Vec<IpNet> = definition.given_subnets().collect();
@@ -295,7 +295,7 @@ fn join_tentatively(cx: &Context, request: &Request<'_>, conflict: Error) -> Att
     });
 
     if let Some(twin) = candidates.iter().find(|network| definition.check_join(cx, network).is_ok()) {
-        return join(cx, request, twin, BindingState::Tentative);
+        return Ok(twin.clone());
     }
 
     let Some(rival) = candidates.iter().find(|network| has_subnet(network)) else { return Err(conflict) };

@@ -7,20 +7,22 @@
 use std::path::Path;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use kernel::Netns;
 use model::view::EndpointView;
 use model::{
-    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName,
-    MacAddr, Name, NameKind, Network, Owner, PublishedPorts, Runtime, Stage,
+    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, Ipv6Sysctl,
+    LinkName, MacAddr, Name, NameKind, Network, Owner, PublishedPorts, Runtime, Stage,
 };
 use plan::Route;
 
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
-use crate::docker::{dhcp_ipam, handoff_link, naming, offer, recreate_link};
+use crate::docker::{dhcp_ipam, handoff_link, link_sysctls, naming, offer, recreate_link};
 use crate::endpoints::attach::{HandoffRequest, Workload, pipeline};
-use crate::endpoints::{detach, driver_links, orphans};
+use crate::endpoints::{detach, driver_links, orphans, sysctls};
 use crate::interfaces::namespaces::HOST;
+use crate::interfaces::sandbox;
 use crate::managers::set::Managers;
 use crate::networks::parent;
 use crate::request::EndpointRequest;
@@ -55,6 +57,15 @@ pub struct RuntimeEndpoint {
     pub fingerprint: u32,
     /// Whether the container that is the LAN's DHCP server is about to start, but cannot before this one has.
     pub precedes_dhcp_server: bool,
+}
+
+impl RuntimeEndpoint {
+    /// Returns the IPv6 address, unless an endpoint sysctl disables IPv6. Docker then releases the address during the
+    /// start, and may give it to the next container.
+    fn kept_ipv6(&self) -> Option<Ipv6Net> {
+        let is_released = Ipv6Sysctl::DisableIpv6.is_on(&link_sysctls::of_option(&self.sysctls));
+        if is_released { None } else { self.addrv6 }
+    }
 }
 
 /// A link that is ready to be moved into a sandbox, and the configuration that the runtime must apply to it.
@@ -157,7 +168,8 @@ pub(crate) fn lease_address(
 
 fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoint) -> Result<Workload, Error> {
     let name = Name::new(NameKind::Endpoint, &format!("docker-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
-    let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, ..EndpointInterface::default() };
+    let assigned =
+        EndpointInterface { addr: request.addr, addrv6: request.kept_ipv6(), ..EndpointInterface::default() };
     let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };
 
     Ok(Workload {
@@ -168,6 +180,7 @@ fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoi
             options: request.options.clone(),
             publish: request.published.clone(),
             aliases: container.name.iter().cloned().collect(),
+            sysctls: link_sysctls::with_container(link_sysctls::of_option(&request.sysctls), &container),
             container,
             candidates: request.candidates.clone(),
             identified: request.identified,
@@ -219,6 +232,7 @@ pub(crate) fn join_endpoint(
         interface: None,
         ..handoff.clone()
     };
+    adopt_sysctls(cx, managers, &network, &mut endpoint, &staged)?;
     persist::set_handoff(cx, staged)?;
 
     let link = match stage_for_sandbox(cx, managers, &network, &endpoint) {
@@ -239,6 +253,22 @@ pub(crate) fn join_endpoint(
     let attributes = [("network", network.name.to_string()), ("sandbox", sandbox.display().to_string())];
     cx.events.emit(EventKind::ENDPOINT_CONNECT, id.as_str(), &endpoint.display_name(), &attributes);
     Ok(joined_link(cx, &network, &endpoint, sandbox, link))
+}
+
+/// Records the sysctls of the sandbox that `endpoint` joins. Before version 28, Docker creates that only later.
+fn adopt_sysctls(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    endpoint: &mut Endpoint,
+    handoff: &Handoff,
+) -> Result<(), Error> {
+    let Some(sandbox) = sandbox::candidate_sandboxes(cx, handoff).pop() else { return Ok(()) };
+    let chosen = sysctls::for_new_link(cx, network, endpoint, &Netns::Sandbox(sandbox))
+        .map_err(Error::kernel("read the sysctls of container", endpoint.display_name()))?;
+    sysctls::record(cx, managers, endpoint, chosen.clone())?;
+    endpoint.sysctls = chosen;
+    Ok(())
 }
 
 fn stage_for_sandbox(
@@ -331,7 +361,7 @@ fn match_existing(existing: &Endpoint, request: &RuntimeEndpoint) -> Result<Endp
     let current = &existing.ep_iface;
     let is_same_mac = request.mac.is_none_or(|mac| current.mac == Some(mac));
     let has_addresses = request.addr.is_some() || request.addrv6.is_some();
-    if is_same_mac && (!has_addresses || (request.addr == current.addr && request.addrv6 == current.addrv6)) {
+    if is_same_mac && (!has_addresses || (request.addr == current.addr && request.kept_ipv6() == current.addrv6)) {
         return Ok(current.clone());
     }
 

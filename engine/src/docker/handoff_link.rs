@@ -14,7 +14,7 @@ use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, ObservedL
 
 use crate::context::Context;
 use crate::docker::hold::UP_TIMEOUT;
-use crate::docker::{accept_ra, hold, recreate_link};
+use crate::docker::{hold, link_sysctls, recreate_link};
 use crate::endpoints::detach;
 use crate::interfaces::{links, namespaces, protect, sandbox};
 use crate::managers::overlay::OverlayNamespace;
@@ -253,7 +253,7 @@ pub(super) fn reconcile_staged(
             observed => observed.map_err(Error::kernel("inspect container", endpoint.display_name()))?,
         };
         let Some(link) = observed.into_iter().next() else { continue };
-        accept_ra::apply_accept_ra(cx, network, endpoint, &at, &link.info)?;
+        link_sysctls::apply(cx, network, endpoint, &at, &link.info)?;
 
         let attachment = Attachment { path: sandbox.path, namespace: sandbox.id, process: None, sandbox: None };
         persist::set_handoff(

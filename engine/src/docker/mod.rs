@@ -12,14 +12,15 @@
 //! [`offer`] reserves an address before its endpoint exists. This topic's state is in [`crate::registry::runtimes`],
 //! and the protocol itself is parsed in `frontends/docker`.
 
-mod accept_ra;
 pub(crate) mod binding;
 pub(crate) mod create_network;
 mod definition;
 pub(crate) mod dhcp_ipam;
+pub(crate) mod dry_run;
 pub(crate) mod handoff;
 pub(crate) mod handoff_link;
 mod hold;
+mod link_sysctls;
 pub(crate) mod naming;
 pub(crate) mod offer;
 pub(crate) mod pending_pools;

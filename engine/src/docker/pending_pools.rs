@@ -75,13 +75,15 @@ fn merge_repeated_subnets(spec: &NetworkSpec) -> NetworkSpec {
 
     let mut served = BTreeSet::new();
     for gateway in std::mem::take(&mut spec.gateways) {
-        let is_first = match subnet_of(&subnets, &gateway) {
+        let subnet = subnet_of(&subnets, &gateway);
+        let stands_for_none = subnet.is_some_and(|subnet| subnet.addr().to_string() == gateway);
+        let is_first = match subnet {
             Some(subnet) => served.insert(subnet),
             None => true,
         };
         if is_first {
             spec.gateways.push(gateway);
-        } else if !spec.gateways.contains(&gateway) {
+        } else if !spec.gateways.contains(&gateway) && !stands_for_none {
             spec.aux_addresses.insert(format!("gateway-{gateway}"), gateway);
         }
     }

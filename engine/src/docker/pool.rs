@@ -181,7 +181,10 @@ pub(crate) fn request_address(
     let configured = network.subnets.iter().find(|s| s.prefix == id.subnet).and_then(|s| s.gateway);
     let Some(address) = address else {
         // Docker requires a gateway. If the network has none, return the subnet address, which is never assigned.
-        return cidr(configured.unwrap_or(id.subnet.addr()), length);
+        return match configured {
+            Some(gateway) => cidr(gateway, length),
+            None => choose_placeholder(cx, id),
+        };
     };
     if runtime_networks::is_reserved(&network, address) {
         return cidr(address, length);
@@ -262,7 +265,7 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
     if is_automatic_gateway && has_placeholder && has_link_local_router(cx)? {
         // Docker rejects a gateway outside the pool. Return the subnet address, which is never assigned, as a
         // placeholder so that the network can choose the gateway.
-        return cidr(id.subnet.addr(), id.subnet.prefix_len());
+        return choose_placeholder(cx, id);
     }
 
     let holder = id.holder()?;
@@ -296,6 +299,18 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
 
     pending_pools::save_pool(cx, &pool)?;
     Ok(claimed.cidr())
+}
+
+/// Returns the subnet's own address in place of a gateway, and records that the user did not ask for it.
+fn choose_placeholder(cx: &Context, id: &PoolId) -> Result<IpNet, Error> {
+    let mut registry = cx.registry.lock();
+    let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else { return Ok(id.subnet) };
+    pool.chosen_gateway = Some(id.subnet.addr());
+    let pool = pool.clone();
+    drop(registry);
+
+    pending_pools::save_pool(cx, &pool)?;
+    Ok(id.subnet)
 }
 
 /// Returns whether a pending pool has `gateway` only because the user named none.

@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use ipnet::IpNet;
 use model::{Endpoint, EndpointId, Handoff, HandoffInterface, Network, Stage};
-use plan::{LinkNameSpec, ObservedLink, Route, Sysctl, SysctlFamily};
+use plan::{LinkNameSpec, ObservedLink, Route};
 
 use crate::context::Context;
-use crate::docker::accept_ra;
+use crate::docker::link_sysctls;
 use crate::interfaces::drift::Drift;
 use crate::interfaces::{links, namespaces};
 use crate::managers::overlay;
@@ -85,28 +85,14 @@ pub(crate) fn lost_interface(cx: &Context, id: &EndpointId) -> Result<Option<(En
     plan.routes = runtime_routes(&network, &endpoint);
     plan.routes.retain(|route| !taken.contains(&route.destination));
 
-    if !accept_ra::decides_accept_ra(&network) {
-        // Docker leaves the other settings at the container's defaults.
-        plan.sysctls.retain(|sysctl| sysctl.key == "disable_ipv6");
-    }
-    plan.sysctls.extend(accept_ra::router_metric(&network, &endpoint));
-    plan.sysctls.extend(handoff.sysctls.split(',').filter_map(parse_sysctl));
+    // The planned values come last, because they include what the container has changed since it started.
+    plan.sysctls = [link_sysctls::parse(&handoff.sysctls), plan.sysctls].concat();
     if let Some(interface) = handoff.interface {
         plan.link.name = LinkNameSpec::Exact(interface.name);
     }
 
     let ops = plan::restore(&plan, own.first());
     Ok(Some((endpoint, Drift { plan, ops })))
-}
-
-fn parse_sysctl(setting: &str) -> Option<Sysctl> {
-    let (name, value) = setting.split_once('=')?;
-    let (family, key) = match name.split('.').collect::<Vec<_>>()[..] {
-        ["net", "ipv4", "conf", _, key] => (SysctlFamily::Ipv4, key),
-        ["net", "ipv6", "conf", _, key] => (SysctlFamily::Ipv6, key),
-        _ => return None,
-    };
-    (!key.contains('/')).then(|| Sysctl { family, key: key.into(), value: value.into() })
 }
 
 /// Returns the default routes that belong to other endpoints in the sandbox, whose interfaces may be missing too.

@@ -6,6 +6,7 @@ use model::{Container, Endpoint, EndpointId, Labels, Name, Network, Owner, Runti
 
 use crate::addresses::{docker_assignments, previous};
 use crate::context::Context;
+use crate::docker::link_sysctls;
 use crate::managers::set::Managers;
 use crate::registry::addresses::address_space;
 use crate::registry::addresses::pools::PoolId;
@@ -230,10 +231,14 @@ pub(crate) fn identify(
         None => {}
     }
     named.given_web_port = managers.dns.given_web_port(&cx.registry.lock(), &named);
+    named.sysctls = link_sysctls::with_container(named.sysctls, &named.container);
     if named == current {
         return Ok(());
     }
 
+    if named.disables_ipv6() && !current.disables_ipv6() {
+        link_sysctls::disable_ipv6(cx, &named)?;
+    }
     persist::update_endpoint(cx, &named)?;
     managers.deliver_changes(cx);
     Ok(())

@@ -3,7 +3,7 @@
 //! Every runtime attaches through [`attach`]: it validates the [request](crate::request), reserves a name and
 //! addresses, commits the record and creates the interface. [`driver_links`] hides the differences between drivers, and
 //! the managers [configure the container's namespace](crate::managers::sandbox_setup) before its first packet. Later
-//! changes to the record go through [`crate::persist`].
+//! changes to the record go through [`crate::persist`]. [`sysctls`] records the container's own IPv6 settings.
 //!
 //! A [`detach`], a failed attach and crash recovery all end in [`teardown`], which is safe to retry. [`failed_starts`]
 //! remembers the containers that stayed stopped, and [`orphans`] tracks the interfaces that have lost their records.
@@ -23,5 +23,6 @@ pub(crate) mod permission;
 pub(crate) mod readiness;
 pub(crate) mod rootless;
 pub(crate) mod run_sandboxes;
+pub(crate) mod sysctls;
 pub(crate) mod target;
 pub(crate) mod teardown;

@@ -35,11 +35,7 @@ pub(crate) fn set_ready(
         let _guard = cx.locks.endpoint(&id);
         let Some(current) = cx.registry.lock().endpoints.get(&id).cloned() else { continue };
         if current.not_ready == ready {
-            let updated = Endpoint { not_ready: !ready, ..current };
-            match cx.records.origin() {
-                Some(_) => persist::update_locally(cx, &updated)?,
-                None => persist::rewrite_endpoint(cx, &updated, &[])?,
-            }
+            persist::update_without_waiting(cx, &Endpoint { not_ready: !ready, ..current })?;
             managers.deliver_changes(cx);
         }
         views.push(objects::endpoint_view(cx, managers, &id)?);

@@ -178,7 +178,7 @@ pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, lin
         link: link.name.clone(),
         index: link.index,
         mac,
-        addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
+        addresses: endpoint.addresses().map(|address| address.addr()).collect(),
         count: if is_crowded && network.settings.driver.has_stored_peers() { 1 } else { advertise.count },
         repeat_from: if is_crowded { repeating_parent(cx, network, endpoint) } else { None },
         interval: Duration::from_millis(advertise.interval_ms.into()),

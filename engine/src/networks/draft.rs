@@ -292,6 +292,7 @@ fn inherit_from_parent(
     for subnet in subnets {
         if takes_gateway
             && subnet.gateway.is_none()
+            && !subnet.no_gateway
             && let Some(gateway) = parent_gateway(&host.facts, subnet)
         {
             warnings.push(format!("using gateway {gateway} from the default route on {parent}"));

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
 use crate::docker::{handoff_link, recreate_link};
-use crate::endpoints::{detach, orphans};
+use crate::endpoints::{detach, orphans, sysctls};
 use crate::interfaces::drift::Drift;
 use crate::interfaces::{drift, links, namespaces};
 use crate::managers::set::Managers;
@@ -185,9 +185,13 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         cx.postponed_repairs.lock().insert(endpoint.id.clone());
         return;
     };
-    if !cx.registry.lock().endpoints.contains_key(&endpoint.id) {
+    // A repair must not undo the container's own sysctls, so it cannot go on without them.
+    if let Err(error) = sysctls::follow(cx, managers, &endpoint.id) {
+        update_endpoint_health(cx, endpoint, Some(findings::repair_failed(error)));
         return;
     }
+    let Some(current) = cx.registry.lock().endpoints.get(&endpoint.id).cloned() else { return };
+    let endpoint = &current;
 
     cx.nftables.repair(&Owner::Endpoint(endpoint.id.clone()));
     if persist::handoff_stage(cx, &endpoint.id).is_some() {

@@ -8,7 +8,7 @@ use model::{Network, Stage};
 
 use crate::context::Context;
 use crate::docker::{handoff_link, recreate_link};
-use crate::endpoints::run_sandboxes;
+use crate::endpoints::{run_sandboxes, sysctls};
 use crate::interfaces::{host_ip, links};
 use crate::managers::Repair;
 use crate::managers::set::Managers;
@@ -156,7 +156,10 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
             repair::reconcile_host(cx, managers);
         }
         KernelEvent::RulesChanged => cx.nftables.repair(&Owner::Host),
-        KernelEvent::SandboxChanged(namespace) => cx.readings.invalidate(namespace),
+        KernelEvent::SandboxChanged(namespace) => {
+            cx.readings.invalidate(namespace);
+            follow_sysctls(cx, managers, namespace);
+        }
         KernelEvent::SandboxLinkGone { namespace, .. } => reconcile_sandbox(cx, managers, namespace),
         KernelEvent::NamespaceGone(namespace) => run_sandboxes::namespace_gone(cx, managers, namespace),
         KernelEvent::Overrun => {
@@ -244,6 +247,23 @@ fn repair_networks(cx: &Context, managers: &Managers, changed: &str, networks: &
     for network in networks {
         repair::reconcile_network(cx, managers, network);
         managers.probe.probe_after_outage(cx, network);
+    }
+}
+
+/// Records the sysctls of a container whose addresses have changed, which they do when it disables IPv6.
+fn follow_sysctls(cx: &Context, managers: &Managers, namespace: &model::NamespaceId) {
+    let ids: Vec<_> = cx.registry.lock().endpoints.inside(namespace).iter().map(|it| it.id.clone()).collect();
+    for id in ids {
+        if sysctls::followed_endpoint(cx, &id).is_none() {
+            continue;
+        }
+        let Some(_guard) = cx.locks.try_endpoint(&id) else {
+            cx.postponed_repairs.lock().insert(id);
+            continue;
+        };
+        if let Err(error) = sysctls::follow(cx, managers, &id) {
+            tracing::warn!(%error, "failed to record a container's sysctls; will retry");
+        }
     }
 }
 

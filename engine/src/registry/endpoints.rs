@@ -193,6 +193,7 @@ impl LocalEndpoints {
         local.endpoint.aliases.clone_from(&endpoint.aliases);
         local.endpoint.container.clone_from(&endpoint.container);
         local.endpoint.options.labels.clone_from(&endpoint.options.labels);
+        local.endpoint.sysctls.clone_from(&endpoint.sysctls);
         local.endpoint.identified = endpoint.identified;
         local.endpoint.not_ready = endpoint.not_ready;
         local.endpoint.published.clone_from(&endpoint.published);
@@ -398,6 +399,7 @@ fn differs_from_stored(own: &Endpoint, stored: &Endpoint) -> bool {
         || own.options.labels != stored.options.labels
         || own.identified != stored.identified
         || own.learned != stored.learned
+        || own.sysctls != stored.sysctls
         || own.not_ready != stored.not_ready
         || own.published != stored.published
         || own.exposed != stored.exposed

@@ -237,6 +237,10 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
     for manager in managers.iter() {
         manager.describe_endpoint(&mut view);
     }
+    if endpoint.disables_ipv6() {
+        // The lease is kept for a container that enables IPv6 again, but its address is not on the interface.
+        view.lease6 = None;
+    }
     Some(view)
 }
 
@@ -265,7 +269,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         not_ready: endpoint.not_ready,
         network_id: network.id.clone(),
         network: network.name.to_string(),
-        addresses: endpoint.ep_iface.addresses().collect(),
+        addresses: endpoint.addresses().collect(),
         floating_ips: Vec::new(),
         mac: endpoint.ep_iface.mac,
         host: endpoint.host.clone(),
@@ -301,7 +305,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
 /// Returns the gateways of an endpoint's subnets, each once.
 fn gateways(network: &Network, endpoint: &Endpoint) -> Vec<IpAddr> {
     let mut gateways = Vec::new();
-    for address in endpoint.ep_iface.addresses() {
+    for address in endpoint.addresses() {
         if let Some(subnet) = network.subnet_of(address.addr())
             && let Some(gateway) = subnet.gateway
             && !gateways.contains(&gateway)

@@ -10,11 +10,13 @@ use parking_lot::Mutex;
 /// How long an announced network counts as being created, in case Docker gives up on it.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The state that all plugins share. Requests succeed without it, so it need not survive a restart.
+/// The state that all plugins share. It is needed only for a moment, so it does not survive a restart.
 #[derive(Debug, Default)]
 pub struct Session {
     /// When Docker announced the networks on a LAN that it has yet to create.
     lans: Mutex<Vec<Instant>>,
+    /// The driver options of the networks for which Docker was told not to invent a gateway, and when.
+    declined_gateways: Mutex<BTreeMap<BTreeMap<String, String>, Instant>>,
     /// The containers that Docker named when it requested these addresses, until it creates their endpoints.
     named: Mutex<BTreeMap<IpAddr, Container>>,
 }
@@ -33,6 +35,17 @@ impl Session {
         let mut lans = self.lans.lock();
         lans.retain(|announced| announced.elapsed() < CREATION_TIMEOUT);
         !lans.is_empty()
+    }
+
+    pub(crate) fn decline_gateway(&self, options: BTreeMap<String, String>) {
+        let mut declined = self.declined_gateways.lock();
+        declined.retain(|_, since| since.elapsed() < CREATION_TIMEOUT);
+        declined.insert(options, Instant::now());
+    }
+
+    /// Returns and forgets whether Docker was told not to invent a gateway for the network with these `options`.
+    pub(crate) fn take_declined_gateway(&self, options: &BTreeMap<String, String>) -> bool {
+        self.declined_gateways.lock().remove(options).is_some()
     }
 
     pub(crate) fn name_address(&self, address: IpAddr, container: Container) {

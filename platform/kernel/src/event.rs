@@ -27,7 +27,7 @@ pub enum KernelEvent {
         name: String,
     },
     /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), or an IP address was added, renewed or
-    /// removed. Link-local addresses are ignored.
+    /// removed. New link-local addresses are ignored.
     SandboxChanged(NamespaceId),
     /// A watched sandbox's namespace was destroyed (RTM_DELNSID).
     NamespaceGone(NamespaceId),

@@ -166,6 +166,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.settings()
     }
 
+    fn ipv6_sysctls(&self, netns: &Netns, name: &str) -> Result<model::Ipv6Sysctls, Error> {
+        self.alive()?;
+        self.inner.ipv6_sysctls(netns, name)
+    }
+
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
         self.alive()?;
         self.inner.host_link(name)

@@ -1,10 +1,11 @@
-//! Writes per-link sysctls. The kernel resolves /proc/sys/net in the calling thread's network namespace
+//! Reads and writes per-link sysctls. The kernel resolves /proc/sys/net in the calling thread's network namespace
 //! (fs/proc/proc_sysctl.c).
 
 use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use model::{Ipv6Sysctl, Ipv6Sysctls};
 use plan::{Sysctl, SysctlFamily};
 
 use crate::Error;
@@ -33,4 +34,20 @@ pub(crate) fn set(sysctl: &Sysctl, name: &str, op: impl Fn() -> String) -> Resul
         Err(error) if error.kind() == io::ErrorKind::NotFound && sysctl.key == "ra_defrtr_metric" => Ok(()),
         Err(error) => Err(Error::io(op(), &error)),
     }
+}
+
+/// Reads those IPv6 sysctls of the link `name` that exist.
+pub(crate) fn read_ipv6(name: &str) -> Result<Ipv6Sysctls, Error> {
+    let mut sysctls = Ipv6Sysctls::new();
+    for sysctl in Ipv6Sysctl::ALL {
+        let path = format!("/proc/sys/net/ipv6/conf/{name}/{}", sysctl.key());
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            text => text.map_err(|error| Error::io(format!("read {path}"), &error))?,
+        };
+        if let Ok(value) = text.trim().parse() {
+            sysctls.insert(sysctl, value);
+        }
+    }
+    Ok(sysctls)
 }

@@ -219,6 +219,10 @@ pub trait Kernel: Send + Sync {
     /// Reads the host's kernel settings.
     fn settings(&self) -> Result<HostSettings, Error>;
 
+    /// Reads the IPv6 sysctls of the link `name`, or those for new links if `name` is `default`. Omits those that the
+    /// kernel lacks, and returns none for a link that is gone or cannot have IPv6.
+    fn ipv6_sysctls(&self, netns: &Netns, name: &str) -> Result<model::Ipv6Sysctls, Error>;
+
     /// Looks up a host link by name in constant time.
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error>;
 

@@ -103,6 +103,7 @@ pub(super) fn endpoint(number: usize, Target { exposed, container, aliases, opti
         routes: None,
         mtu: None,
         learned: Vec::new(),
+        sysctls: Default::default(),
         egress: Vec::new(),
         namespace_routes: Vec::new(),
         published: Vec::new(),

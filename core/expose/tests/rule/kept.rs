@@ -99,6 +99,34 @@ fn namesake_in_another_runtime_inherits_nothing() {
 }
 
 #[test]
+fn namesake_with_another_image_inherits_neither_a_url_nor_a_choice() {
+    for (old, new) in [("a/wiki", "b/budget"), ("a/wiki", "app"), ("app", "b/budget"), ("app", "app")] {
+        let wiki = format!("{old} 1:3000 name=app image=example/wiki:2");
+        let budget = format!("{new} 2:5006 name=app image=example/budget");
+
+        let mut server = Server::after(&[&wiki], &["app --name=docs"]);
+        assert_eq!(server.edit(&[&budget]), [""], "{old}, {new}");
+        assert_eq!(server.choices.web_port_of(&attached(&budget)), None, "{old}, {new}");
+        assert!(server.choices.names_of(&attached(&budget)).iter().all(|name| name.label != "docs"), "{old}, {new}");
+
+        let mut server = Server::after(&[&wiki], &["--all", "--undo app"]);
+        assert_ne!(server.edit(&[&budget]), [""], "{old}, {new}");
+    }
+}
+
+#[test]
+fn service_keeps_its_url_with_another_tag_or_a_rebuilt_image() {
+    for (old, new) in [
+        ("app image=example/wiki:2", "app image=ghcr.io/other/wiki:3"),
+        ("a/web image=a-web", "b/web image=b-web"),
+        ("a/web image=wiki", "a/web image=wiki-next"),
+    ] {
+        let mut server = Server::after(&[&format!("{old} 1:80 name=app")], &["app --name=docs"]);
+        assert_eq!(server.edit(&[&format!("{new} 1:80 name=app")]), ["http://docs.local 80"], "{new}");
+    }
+}
+
+#[test]
 fn container_added_behind_a_vpn_takes_no_port() {
     let vpn = "vpn 1:8080 2:8090";
     let added = "a behind=vpn declares=8080";

@@ -114,6 +114,12 @@ impl NetworkSpec {
         if settings.driver.is_overlay() {
             resolve_overlay(&mut settings, &parent, vni, &mut subnets)?;
         } else {
+            // Docker reserves a gateway in each subnet of a plugin, so its users have no other way to ask for none.
+            if self.labels.contains_key(&crate::Runtime::Docker.network_label()) {
+                for subnet in &mut subnets {
+                    subnet.resolve_no_gateway();
+                }
+            }
             warnings.extend(lan_warnings(&settings, &parent, &subnets));
         }
 

@@ -166,6 +166,7 @@ fn merge_subnet(subnet: &mut Subnet, given: Subnet) {
         subnet.ranges = given.ranges.into_iter().filter(|range| !range.covers(&subnet.prefix)).collect();
     }
     subnet.gateway = given.gateway.or(subnet.gateway);
+    subnet.no_gateway &= subnet.gateway.is_none();
     subnet.aux.extend(given.aux);
     // The gateway needs no second reservation.
     subnet.aux.retain(|_, address| Some(*address) != subnet.gateway);

@@ -115,7 +115,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
             routes.push(endpoint::with_metric(Route::new(destination, None), endpoint));
         }
     }
-    if endpoint.ep_iface.addrv6.is_some() {
+    if endpoint.ep_iface.addrv6.is_some() && !endpoint.disables_ipv6() {
         routes.push(Route {
             // The kernel's own routes have the metric 256 (IP6_RT_PRIO_ADDRCONF).
             metric: Some(1 + endpoint.options.metric.unwrap_or(endpoint.route_priority) % 255),

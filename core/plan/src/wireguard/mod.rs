@@ -54,7 +54,7 @@ pub fn link(host: &HostId, userspace: bool) -> Option<LinkPlan> {
     let link = Link { mtu: Some(MTU), ..Link::new(name, LinkKind::Wireguard { userspace }, TAG, alias) };
 
     Some(LinkPlan {
-        sysctls: endpoint::ipv6_sysctls(true, false),
+        sysctls: endpoint::static_ipv6_sysctls(true),
         addresses: vec![Ipv6Net::new(address(host), PREFIX.prefix_len()).ok()?.into()],
         exclusive: true,
         ..LinkPlan::new(link)

@@ -75,6 +75,7 @@ pub(crate) fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) ->
         identified: false,
         not_ready: false,
         learned: Vec::new(),
+        sysctls: Default::default(),
         created: Timestamp(0),
     }
 }

@@ -240,7 +240,7 @@ fn publish(
         manager.on_attached(cx, network, endpoint);
     }
 
-    let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.to_string()).collect();
+    let addresses: Vec<_> = endpoint.addresses().map(|address| address.to_string()).collect();
     let attributes = [("network", network.name.to_string()), ("addresses", addresses.join(" "))];
     let kind = if workload.handoff.is_some() { EventKind::ENDPOINT_RESERVE } else { EventKind::ENDPOINT_CONNECT };
     cx.events.emit(kind, endpoint.id.as_str(), &endpoint.display_name(), &attributes);

@@ -10,8 +10,8 @@ use crate::addresses::{failover, previous, recall, reuse};
 use crate::context::{Context, this_host};
 use crate::endpoints::attach::shortage::Shortage;
 use crate::endpoints::attach::{HandoffRequest, Workload, other_hosts};
-use crate::endpoints::{detach, teardown};
-use crate::interfaces::links;
+use crate::endpoints::{detach, sysctls, teardown};
+use crate::interfaces::{links, namespaces};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::static_address;
 use crate::managers::set::Managers;
@@ -175,7 +175,8 @@ pub(super) fn prepare(
     Ok(network)
 }
 
-/// Probes the LAN for conflicts and obtains a DHCP lease. Returns the request, completed with the lease's settings.
+/// Probes the LAN for conflicts and obtains a DHCP lease. Returns the request, completed with the lease's settings
+/// and the container's sysctls.
 pub(super) fn acquire_addresses(
     cx: &Context,
     managers: &Managers,
@@ -186,6 +187,10 @@ pub(super) fn acquire_addresses(
 ) -> Result<(EndpointRequest, Option<HeldLease>), Error> {
     let mut request = workload.request.clone();
     request.reach = shortage.reach(cx.records.outage().is_some());
+    if request.exposed.is_none() {
+        let chosen = sysctls::chosen_defaults(cx, network, &namespaces::netns_of(&workload.namespace));
+        request.sysctls.extend(chosen.map_err(Error::kernel("attach to network", &network.name))?);
+    }
     managers.host_access.make_way(cx, network, &workload.addresses())?;
     if let Some(mac) = request.mac {
         links::reject_host_mac(cx, network, mac)?;

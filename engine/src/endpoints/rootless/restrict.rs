@@ -72,7 +72,7 @@ pub(super) fn restricted_spec(
         options: EndpointOptions { bandwidth, metric, web_port, web_scheme, ..EndpointOptions::default() },
         publish: given.publish.clone(),
         aliases: given.aliases.clone(),
-        container: Container { id, name, namespace, group: None, hostname, rootless: true, net_admin: false },
+        container: Container { id, name, namespace, hostname, rootless: true, ..Container::default() },
         ..EndpointSpec::default()
     })
 }

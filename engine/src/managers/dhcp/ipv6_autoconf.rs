@@ -190,7 +190,7 @@ impl DhcpManager {
     /// Gives a new endpoint the unexpired lease that its client had when it stopped. The address is used even if no
     /// server confirms it (RFC 8415 section 18.2.3).
     pub(super) fn resume_lease6(&self, cx: &Context, network: &Network, endpoint: &Endpoint, lease: Lease6) {
-        if !network.settings.accept_ra || lease.expires_at() <= system::now() {
+        if !endpoint.accepts_ra(network) || lease.expires_at() <= system::now() {
             return;
         }
 
@@ -204,7 +204,7 @@ impl DhcpManager {
     /// Adds the leased address to an interface that is new or was recreated. The caller must hold the endpoint's lock.
     pub(super) fn restore_address6(&self, cx: &Context, endpoint: &Endpoint) {
         let Some(held) = self.lease6(&endpoint.id) else { return };
-        if namespaces::netns_of(&endpoint.attachment) == Netns::Host {
+        if namespaces::netns_of(&endpoint.attachment) == Netns::Host || endpoint.disables_ipv6() {
             return;
         }
 

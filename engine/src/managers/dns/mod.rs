@@ -124,6 +124,11 @@ impl DnsManager {
         if subscribers.count == 0 { Vec::new() } else { subscribers.unresponsive.clone() }
     }
 
+    /// Returns whether a DNS server is connected.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.subscribers.lock().count > 0
+    }
+
     /// Returns whether no DNS server is connected, or about to connect.
     fn is_stopped(&self) -> bool {
         let subscribers = self.subscribers.lock();

@@ -40,7 +40,7 @@ fn name_view(registry: &Registry, endpoint: &Endpoint) -> Option<NameView> {
         aliases,
         network: registry.networks.get(&endpoint.network)?.name.to_string(),
         host: in_use::host_name(registry, &endpoint.host),
-        addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
+        addresses: endpoint.addresses().map(|address| address.addr()).collect(),
     })
 }
 

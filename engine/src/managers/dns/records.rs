@@ -28,7 +28,8 @@ impl DnsManager {
             sources.retain(|address| plan::guard::is_autoconfigured(endpoint, *address));
         }
 
-        let addresses = endpoint.ips(network);
+        let mut addresses = endpoint.ips(network);
+        addresses.retain(|address| endpoint.allows_family_of(*address));
 
         let mdns = mdns::is_enabled(registry, network).then(|| self.mdns_record(cx, endpoint, &addresses));
         let availability = self.availability(endpoint);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kernel::{Netns, SandboxPath};
 use model::dns::{DOCKER_RESOLVER, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, NamespaceId, Subject};
+use model::{Endpoint, EndpointId, FindingCode, NamespaceId, Network, Subject};
 use plan::nft::{Table, docker_dns};
 
 use crate::context::Context;
@@ -164,10 +164,9 @@ impl DnsManager {
     pub(super) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
         let has_server = self.subscribers.lock().is_expected;
         let redirect = self.redirect_of(&cx.registry.lock(), id).unwrap_or_default();
-        // If a DHCP server changes a container's address, Docker's resolver keeps answering with the old one. The DNS
-        // server corrects that, so a DHCP network needs the redirect even if its `dns` option is off.
-        let has_leases = cx.registry.lock().endpoint_with_network(id).is_some_and(|(network, _)| network.settings.dhcp);
-        let is_needed = redirect.all || (has_server && (redirect.names || has_leases));
+        let found = cx.registry.lock().endpoint_with_network(id);
+        let needs_help = found.is_some_and(|(network, endpoint)| resolver_needs_help(&network, &endpoint, redirect));
+        let is_needed = redirect.all || (has_server && (redirect.names || needs_help));
         let path = if is_needed { joined_path(cx, id) } else { None };
         let sandbox = match &path {
             Some(path) => sandbox_at(cx, path.clone()),
@@ -242,9 +241,16 @@ impl DnsManager {
 
     /// Returns whether a DNS server is connected, but its heartbeats do not reach `sandbox`.
     fn is_silent_in(&self, cx: &Context, sandbox: &SandboxPath) -> bool {
-        let is_connected = self.subscribers.lock().count > 0;
-        is_connected && lacks_heartbeat(cx, sandbox)
+        self.is_connected() && lacks_heartbeat(cx, sandbox)
     }
+}
+
+/// Returns whether Docker's resolver needs the DNS server in front of it, even if the network's `dns` option is off.
+fn resolver_needs_help(network: &Network, endpoint: &Endpoint, redirect: Redirect) -> bool {
+    // Without a gateway, Docker forwards queries only for its built-in drivers (`ForceGw4` in libnetwork).
+    let lacks_gateway = !network.settings.driver.is_overlay() && !plan::has_default_route(network, endpoint);
+    // If a DHCP server changes a container's address, Docker keeps answering with the old one.
+    network.settings.dhcp || (redirect.forward && lacks_gateway)
 }
 
 fn listener_in(sandbox: &SandboxPath) -> Option<(DnsListener, Netns)> {

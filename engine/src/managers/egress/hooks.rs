@@ -33,7 +33,9 @@ impl Manager for EgressManager {
     fn reserve(&self, registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
         let routes = endpoint.routes.as_deref().unwrap_or_default();
         let has_default_route = routes.iter().any(|route| route.destination.prefix_len() == 0);
-        if provides_egress(network, &endpoint.attachment) && !has_default_route {
+        // Docker provides egress for IPv4 itself.
+        let is_useless = endpoint.is_docker() && endpoint.disables_ipv6();
+        if provides_egress(network, &endpoint.attachment) && !has_default_route && !is_useless {
             endpoint.egress = self.pool.lock().allocate(registry, network)?;
         }
         Ok(())

@@ -34,7 +34,7 @@ fn drift(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLi
         let uses_ipv6 = endpoint.ep_iface.addrv6.is_some() || endpoint.accepts_ra(current);
         missing.extend(lan_sources::reachable_addresses(&registry, current));
         missing.extend(host_gateway::addresses(&registry, current, endpoint));
-        let has_ipv6 = uses_ipv6 && links.link.mtu >= MIN_IPV6_MTU;
+        let has_ipv6 = uses_ipv6 && !endpoint.disables_ipv6() && links.link.mtu >= MIN_IPV6_MTU;
         missing.retain(|address| if address.is_ipv4() { uses_ipv4 } else { has_ipv6 });
     }
 

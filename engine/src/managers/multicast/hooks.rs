@@ -34,7 +34,7 @@ impl Manager for MulticastManager {
     }
 
     fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
-        let has_route = plan::multicast::has_routes(network) && endpoint.ep_iface.addrv6.is_some();
+        let has_route = plan::multicast::has_routes(network) && endpoint.addresses().any(|own| own.addr().is_ipv6());
         if endpoint.is_docker() && has_route { SandboxNeed::Configure } else { SandboxNeed::None }
     }
 

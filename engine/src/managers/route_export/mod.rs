@@ -154,7 +154,7 @@ fn parent_index(cx: &Context, network: &Network) -> Result<Option<u32>, Error> {
 
 fn routes(cx: &Context, link: u32, endpoint: &Endpoint) -> impl Iterator<Item = ExportedRoute> {
     let table = cx.config.route_table;
-    endpoint.ep_iface.addresses().map(move |address| ExportedRoute { address: address.addr(), link, table })
+    endpoint.addresses().map(move |address| ExportedRoute { address: address.addr(), link, table })
 }
 
 fn exporting_networks(cx: &Context) -> Vec<Network> {

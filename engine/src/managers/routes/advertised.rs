@@ -81,7 +81,7 @@ fn copies(attached: &[(Network, Endpoint)], links: &[ObservedLink]) -> Vec<Op> {
 
 /// Returns whether `link` is the endpoint's interface and has all of its addresses.
 fn is_configured(link: &ObservedLink, endpoint: &Endpoint) -> bool {
-    let has_addresses = endpoint.ep_iface.addresses().all(|address| link.addresses.contains(&address));
+    let has_addresses = endpoint.addresses().all(|address| link.addresses.contains(&address));
     link.info.has_tag(LinkTag::of(endpoint.id.as_str())) && has_addresses
 }
 

@@ -136,7 +136,8 @@ fn route_multicast(cx: &Context, network: &Network, endpoint: &Endpoint, links: 
 }
 
 fn add(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
-    let ops: Vec<Op> = endpoint.namespace_routes.iter().copied().map(Op::AddNamespaceRoute).collect();
+    let usable = endpoint.namespace_routes.iter().filter(|route| endpoint.allows_family_of(route.destination.addr()));
+    let ops: Vec<Op> = usable.copied().map(Op::AddNamespaceRoute).collect();
     apply(cx, endpoint, &ops).map_err(Error::kernel("add the static routes of container", endpoint.display_name()))
 }
 

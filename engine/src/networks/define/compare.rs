@@ -60,6 +60,11 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
     if let Some(vni) = definition.vni.filter(|vni| network.vni != Some(*vni)) {
         return Some(format!("its VNI is {}, not {vni}", reference::display_or_empty(network.vni.as_ref())));
     }
+    for subnet in definition.subnets.iter().filter(|subnet| subnet.no_gateway) {
+        if let Some(gateway) = network.subnet_of(subnet.prefix.addr()).and_then(|actual| actual.gateway) {
+            return Some(format!("its gateway is {gateway}, which this definition does not want"));
+        }
+    }
     subnet_difference(network, definition)
 }
 

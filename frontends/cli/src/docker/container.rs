@@ -71,6 +71,11 @@ impl Container {
         self.endpoint(network)[field].as_str().unwrap_or_default()
     }
 
+    /// Returns the priority of `network` for its default route.
+    pub(crate) fn gateway_priority(&self, network: &str) -> i64 {
+        self.endpoint(network)["GwPriority"].as_i64().unwrap_or_default()
+    }
+
     /// Returns its settings on `network`. The MAC address is the current one, or else the configured one.
     pub(crate) fn endpoint_config(&self, network: &str) -> io::Result<EndpointConfig> {
         let mut config = EndpointConfig::deserialize(self.endpoint(network))?;

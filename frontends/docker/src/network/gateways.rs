@@ -1,58 +1,58 @@
-//! Removes the gateways that Docker invents for an overlay with `remote` or `group`.
+//! Tells the gateways that the user has named from those that exist only because Docker wants one in every subnet.
 //!
-//! Docker reserves a gateway in every subnet. No host has that address on these overlays, where a gateway means a real
-//! router behind the tunnel. An invented one would therefore replace egress and published ports with a dead route.
-
-use std::net::IpAddr;
+//! On an overlay with `remote` or `group`, a gateway means a real router behind the tunnel. Using an invented one would
+//! replace egress and published ports with a dead route, and ignoring a named one would bypass the user's firewall.
 
 use engine::Engine;
 use ipnet::IpNet;
+use model::{DriverKind, Subnet};
 
-use crate::Error;
+use super::{GATEWAY, INTERNAL, NETWORK};
 use crate::wire::CreateNetwork;
+use crate::{Error, Session};
 
-/// The number of addresses in the smallest useful `--ip-range`.
-const MIN_RANGE: u8 = 4;
+/// Returns whether the network must have no gateway unless the user names one.
+pub(super) fn must_be_named(kind: DriverKind, request: &CreateNetwork) -> Result<bool, Error> {
+    let options = super::driver_options(&request.options)?;
+    Ok(kind == DriverKind::Overlay && model::option::names_peers(&options) && !options.contains_key(NETWORK))
+}
 
-/// Clears each gateway of an overlay's `request` that the user did not name, if its options name the peers.
-pub(super) fn keep_only_named(engine: &Engine, request: &mut CreateNetwork) -> Result<(), Error> {
-    if !model::option::names_peers(&super::driver_options(&request.options)?) {
+/// Clears each gateway of `request` that the user did not name. Fails if that cannot be known.
+pub(super) fn keep_only_named(engine: &Engine, session: &Session, request: &mut CreateNetwork) -> Result<(), Error> {
+    let options = super::driver_options(&request.options)?;
+    if session.take_declined_gateway(&options) {
         return Ok(());
     }
 
+    let is_settled = options.contains_key(GATEWAY) || super::flag(&request.options, INTERNAL);
     for data in request.ipv4.iter_mut().chain(&mut request.ipv6) {
         let Ok(gateway) = data.gateway.parse::<IpNet>() else { continue };
-        let is_automatic =
-            if super::is_foreign(data) { may_be_dockers_choice(gateway) } else { engine.has_chosen_gateway(gateway) };
-        if is_automatic {
+        if super::is_foreign(data) && !is_settled {
+            let address = gateway.addr();
+            return Err(super::invalid_option(&format!(
+                "Docker's default IPAM driver does not reveal whether you named the gateway {address}; hint: add \
+                 --ipam-driver trunkline, which is `ipam: {{driver: trunkline}}` in Compose, or add -o \
+                 gateway={address} if that is a router behind the tunnel"
+            )));
+        }
+        if super::is_foreign(data) || engine.has_chosen_gateway(gateway) {
             data.gateway.clear();
         }
     }
     Ok(())
 }
 
-/// Returns whether `gateway` is the first address of its subnet or of a range, which Docker's own IPAM driver takes by
-/// default. That driver reveals neither the range nor whether the user named the address.
-fn may_be_dockers_choice(gateway: IpNet) -> bool {
-    let last_byte = match gateway.addr() {
-        IpAddr::V4(address) => address.octets()[3],
-        IpAddr::V6(address) => address.octets()[15],
-    };
-    last_byte.is_multiple_of(MIN_RANGE)
-        || model::Subnet::bare(gateway.trunc()).presumed_router() == Some(gateway.addr())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn docker_chooses_only_the_start_of_a_subnet_or_range() {
-        for gateway in ["10.9.0.1/24", "10.9.0.128/24", "10.9.1.0/16", "fd00:9::1/64"] {
-            assert!(may_be_dockers_choice(gateway.parse().unwrap()), "{gateway}");
+/// Clears each gateway at its subnet's own address with which Trunkline's IPAM driver leaves the choice to the network.
+/// One that the user has named stays, and gives a network on a LAN no gateway.
+pub(super) fn clear_placeholders(engine: &Engine, kind: DriverKind, request: &mut CreateNetwork) {
+    for data in request.ipv4.iter_mut().chain(&mut request.ipv6) {
+        let Ok(gateway) = data.gateway.parse::<IpNet>() else { continue };
+        // On a point-to-point link, that address is usable (RFC 3021).
+        if gateway != gateway.trunc() || gateway.prefix_len() + 1 == gateway.max_prefix_len() {
+            continue;
         }
-        for gateway in ["10.9.0.254/24", "10.9.1.1/16", "fd00:9::2/64"] {
-            assert!(!may_be_dockers_choice(gateway.parse().unwrap()), "{gateway}");
+        if kind == DriverKind::Overlay || Subnet::bare(gateway).is_tiny() || engine.has_chosen_gateway(gateway) {
+            data.gateway.clear();
         }
     }
 }

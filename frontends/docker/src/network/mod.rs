@@ -38,15 +38,8 @@ pub(crate) fn call(
         "CreateEndpoint" => return endpoint::create_endpoint(engine, session, lookup, kind, body),
         "EndpointOperInfo" => return Ok(endpoint::describe(engine, body)),
         "Join" => return endpoint::join(engine, lookup, kind, body),
+        "GwAllocCheck" => return check_gateway_allocation(session, kind, body),
         // The remaining methods return an empty object.
-        // Docker 28 and later ask this just before they request pools. No gateway is skipped: Docker's IPAM driver
-        // would give the router's address to a container, and its DNS forwards nothing for one without a gateway.
-        "GwAllocCheck" => {
-            let request = read(body)?;
-            if is_on_lan(kind, &request)? {
-                session.announce_lan();
-            }
-        }
         "CreateNetwork" => create_network(engine, session, lookup, kind, body)?,
         "DeleteNetwork" => {
             let request: Reference = read(body)?;
@@ -97,6 +90,23 @@ fn is_on_lan(kind: DriverKind, request: &CreateNetwork) -> Result<bool, Error> {
     Ok(kind != DriverKind::Overlay && ["parent", NETWORK].iter().any(|key| options.contains_key(*key)))
 }
 
+/// Answers whether Docker should reserve a gateway where the user has named none. Docker 28 and later ask this just
+/// before they request pools.
+///
+/// A network on a LAN always gets one, or Docker's IPAM driver would give the router's address to a container.
+fn check_gateway_allocation(session: &Session, kind: DriverKind, body: &[u8]) -> Result<Response, Error> {
+    let request = read(body)?;
+    if is_on_lan(kind, &request)? {
+        session.announce_lan();
+    }
+    if !gateways::must_be_named(kind, &request)? {
+        return Ok(response(&json!({})));
+    }
+
+    session.decline_gateway(driver_options(&request.options)?);
+    Ok(response(&json!({ "SkipIPv4": true, "SkipIPv6": true })))
+}
+
 fn create_network(
     engine: &Engine,
     session: &Session,
@@ -108,8 +118,9 @@ fn create_network(
     if is_on_lan(kind, &request)? {
         session.finish_lan();
     }
-    if kind == DriverKind::Overlay {
-        gateways::keep_only_named(engine, &mut request)?;
+    gateways::clear_placeholders(engine, kind, &mut request);
+    if gateways::must_be_named(kind, &request)? {
+        gateways::keep_only_named(engine, session, &mut request)?;
     }
 
     let mut request = network(kind, request)?;
@@ -223,13 +234,7 @@ fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
     }
 
     if !data.gateway.is_empty() {
-        let gateway = prefix("Gateway", &data.gateway)?.addr();
-        // Trunkline's IPAM driver returns the subnet's network address to mean "no gateway", except on
-        // a point-to-point link, where that address is usable (RFC 3021).
-        let is_placeholder = gateway == pool.addr() && pool.prefix_len() != pool.max_prefix_len() - 1;
-        if !is_placeholder {
-            spec.gateways.push(gateway.to_string());
-        }
+        spec.gateways.push(prefix("Gateway", &data.gateway)?.addr().to_string());
     }
 
     for (name, text) in data.aux {

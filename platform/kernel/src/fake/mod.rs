@@ -267,6 +267,12 @@ impl Kernel for FakeKernel {
         Ok(HostSettings { ipv6: true, neighbor_limit: Some(1024), backlog_limit: Some(1000) })
     }
 
+    fn ipv6_sysctls(&self, netns: &Netns, name: &str) -> Result<model::Ipv6Sysctls, Error> {
+        let state = self.state();
+        let link = state.networks.get(&state.netns(netns)?).and_then(|network| network.named(name));
+        Ok(link.map(|link| link.ipv6_sysctls()).unwrap_or_default())
+    }
+
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
         let mut state = self.state();
         state.counts.reads += 1;

@@ -97,6 +97,12 @@ impl FakeLink {
         sysctls
     }
 
+    /// Returns the IPv6 sysctls that have been written.
+    pub(super) fn ipv6_sysctls(&self) -> model::Ipv6Sysctls {
+        let written = |key| self.sysctls.get(&format!("ipv6/{key}"))?.parse().ok();
+        model::Ipv6Sysctl::ALL.into_iter().filter_map(|sysctl| Some((sysctl, written(sysctl.key())?))).collect()
+    }
+
     /// Returns the subnet routes that the kernel derives from the addresses while the link is up.
     pub(super) fn connected(&self) -> impl Iterator<Item = Route> {
         let addresses = if self.info.up { self.addresses.as_slice() } else { &[] };

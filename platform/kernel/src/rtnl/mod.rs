@@ -255,6 +255,10 @@ impl Kernel for Rtnl {
         })
     }
 
+    fn ipv6_sysctls(&self, netns: &Netns, name: &str) -> Result<model::Ipv6Sysctls, Error> {
+        self.within(netns, || crate::sysctl::read_ipv6(name))
+    }
+
     fn host_link(&self, name: &LinkName) -> Result<Option<LinkInfo>, Error> {
         self.context.sockets.with(|socket| observe::by_name(socket, name.as_str()))
     }

@@ -544,7 +544,12 @@ impl Listener {
 }
 
 fn is_sandbox_change(kind: u16, payload: &[u8]) -> bool {
-    is_address_change(kind, payload) || (kind == RTM_NEWLINK && links::read(payload).is_some_and(|link| link.up))
+    match kind {
+        RTM_NEWLINK => links::read(payload).is_some_and(|link| link.up),
+        // If a container disables IPv6 early, the loss of its link-local address is the only sign.
+        RTM_DELADDR => true,
+        _ => is_address_change(kind, payload),
+    }
 }
 
 /// Returns whether a message adds or removes an address. Ignores link-local addresses, which every link has.

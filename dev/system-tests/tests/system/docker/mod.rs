@@ -2,6 +2,7 @@
 
 mod bad_disk;
 mod bridges;
+mod choices;
 mod health;
 mod host_access;
 mod identity;

@@ -100,6 +100,12 @@ fn migration_page_works() {
     host1.ok(&format!("docker network create -d macvlan -o parent=eth0 {pool} lan"));
     host1.ok("docker run -d --name web --network lan --ip 192.168.1.210 --mac-address 02:42:c0:a8:01:d2 nginx");
 
+    host1.ok("docker swarm init --advertise-addr 192.168.1.10");
+    for network in ["old-front", "old-back"] {
+        host1.ok(&format!("docker network create -d overlay --attachable {network}"));
+    }
+    host1.ok("docker run -d --name api --network old-front --network old-back nginx");
+
     // The other reader has the page's Compose file without its two changes.
     let host2 = docker_host(&lan.host2);
     let page = read(PAGE);

@@ -17,6 +17,7 @@ mod parent;
 mod ports;
 mod routing;
 mod scene;
+mod sysctls;
 mod traffic;
 
 use Support::{Impossible, Rejected, Yes};
@@ -89,6 +90,7 @@ const FEATURES: &[Feature] = &[
     feature("Address announcements", interface::announcements).options(&["advertise_addr_nmsgs", "advertise_addr_ms"]),
     feature("IPv6", routing::ipv6),
     feature("IPv6 router advertisements", interface::router_advertisements).options(&["accept_ra"]),
+    feature("A container's own IPv6 sysctls", sysctls::disabled_ipv6),
     feature("IPv6 duplicate address detection", interface::duplicate_address_detection)
         .options(&["dad"])
         .except(&[(Docker, Rejected("omit -o dad"))]),

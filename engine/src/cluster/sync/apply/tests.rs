@@ -61,6 +61,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         identified: false,
         not_ready: false,
         learned: Vec::new(),
+        sysctls: Default::default(),
         created: model::Timestamp(0),
     }
 }

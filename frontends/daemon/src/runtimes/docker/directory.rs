@@ -141,7 +141,9 @@ fn describe(details: &ContainerDetails, own_networks: &[BoundNetwork]) -> Option
 
         // The ID is missing before the first start, and can be outdated while the container is stopped.
         let key = if is_running { &settings.network } else { name };
-        let addresses = [&settings.ipv4, &settings.ipv6].into_iter().filter_map(|text| text.parse().ok());
+        // Before version 28, Docker keeps listing an address that the container's sysctls have removed.
+        let ipv6 = if details.disables_ipv6() { "" } else { &settings.ipv6 };
+        let addresses = [&settings.ipv4, ipv6].into_iter().filter_map(|text| text.parse().ok());
         networks.push(DockerAttachment {
             name: name.clone(),
             is_trunkline: starting::refers_to_any(key, own_networks),

@@ -193,6 +193,12 @@ impl DockerNames {
         self.data_root.find(&containers, name)
     }
 
+    /// Completes a `container` from a listing, which lacks its sysctls.
+    fn read_sysctls(&self, container: &mut Container) {
+        let found = container.name.as_ref().and_then(|name| self.read_container(name));
+        container.disables_ipv6 = found.map(|found| found.disables_ipv6());
+    }
+
     /// Returns whether all of a container's bridges and overlays are internal, so that Docker publishes no port.
     fn has_only_internal_bridges(&self, container: &ContainerDetails) -> bool {
         let joined = &container.network_settings.networks;
@@ -244,7 +250,8 @@ impl DockerNames {
         let containers = if with_labels { self.client.containers(include_stopped)? } else { Vec::new() };
         let found = containers.iter().find(|container| container.name() == Some(listed.name.as_str()));
         let id = found.and_then(|found| Container::field(&found.id));
-        let container = Container { id, name: Container::field(&listed.name), ..Container::default() };
+        let mut container = Container { id, name: Container::field(&listed.name), ..Container::default() };
+        self.read_sysctls(&mut container);
 
         let labels = match found {
             Some(found) => Some(self.client.own_labels(&found.image, &found.labels)?),
@@ -318,7 +325,11 @@ impl docker::Lookup for DockerNames {
     }
 
     fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container> {
-        self.try_lookup(|| self.identify(networks, decides_address))
+        let mut candidates = self.try_lookup(|| self.identify(networks, decides_address));
+        if let [only] = &mut candidates[..] {
+            self.read_sysctls(only);
+        }
+        candidates
     }
 
     fn configuration(&self, name: &Name, networks: &[BoundNetwork]) -> Option<docker::Configuration> {

@@ -109,8 +109,18 @@ impl ContainerDetails {
                 Container::field(hostname)
             },
             net_admin: self.host_config.has_net_admin(),
+            disables_ipv6: Some(self.disables_ipv6()),
             ..Container::default()
         }
+    }
+
+    /// Returns whether its sysctls disable IPv6 on all interfaces. Before version 27, they can name an interface.
+    pub(super) fn disables_ipv6(&self) -> bool {
+        let is_off_on = |interface: &str| {
+            let key = format!("net.ipv6.conf.{interface}.disable_ipv6");
+            self.host_config.sysctls.iter().any(|(name, value)| name.replace('/', ".") == key && value.trim() != "0")
+        };
+        is_off_on("all") || (is_off_on("eth0") && self.network_settings.networks.len() == 1)
     }
 
     /// Returns the port mappings, including the ports that the runtime has chosen for a running container.
@@ -234,6 +244,8 @@ pub struct HostConfig {
     cap_add: Vec<String>,
     #[serde(deserialize_with = "or_empty")]
     cap_drop: Vec<String>,
+    #[serde(deserialize_with = "or_empty")]
+    sysctls: BTreeMap<String, String>,
 }
 
 impl HostConfig {

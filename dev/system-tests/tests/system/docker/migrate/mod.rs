@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use testkit::until;
+use testkit::{DnsServer, until};
 
 use self::proxy::Fault;
 use crate::fixtures::advice;
@@ -95,18 +95,82 @@ fn containers_keep_their_settings() {
     node.check();
 }
 
-/// Docker 29 gives the first address of such a range to a container, whereas it requests a gateway from a plugin.
+fn default_route(node: &DockerHost<'_>, container: &str) -> Option<String> {
+    let routes = node.inside(container, "ip route");
+    routes.lines().find_map(|line| Some(line.strip_prefix("default via ")?.split(' ').next()?.to_owned()))
+}
+
+/// Docker 29 gives the first address to a container. Older versions make it the gateway, whatever the LAN's router is.
 #[test]
-fn network_without_a_gateway_keeps_its_first_address() {
+fn network_without_a_named_gateway_keeps_its_routes_names_and_first_address() {
+    let (host, router) = lan();
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    host.add_route("0.0.0.0/0", "192.168.1.254").unwrap();
+    host.configure("resolv.conf", "nameserver 192.168.1.254").unwrap();
+    let mut dnsmasq = router.command("dnsmasq");
+    dnsmasq.args(["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--host-record=nas.example,192.168.1.254"]);
+    let _upstream = testkit::Process::spawn(&router, dnsmasq).unwrap();
+    let node = DockerHost::start(&host);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+
+    for range in ["", "--ip-range 192.168.1.64/28"] {
+        node.docker(&format!("network create -d macvlan -o parent=eth0 --subnet 192.168.1.0/24 {range} lan"));
+        node.start_container("--net lan", "first");
+        let describe = || {
+            node.ping("first", "nas.example");
+            let address = node.docker("inspect -f {{.NetworkSettings.Networks.lan.IPAddress}} first");
+            (address, default_route(&node, "first"))
+        };
+        let before = describe();
+
+        node.ok("network migrate lan");
+        assert_eq!(describe(), before, "{range}");
+        node.docker("rm -f first");
+        node.start_container("--net lan", "first");
+        assert_eq!(describe(), before, "{range}");
+        node.docker("rm -f first");
+        node.docker("network rm lan");
+    }
+}
+
+#[test]
+fn container_gains_no_default_route_from_its_other_network() {
     let (host, _router) = lan();
     let node = DockerHost::start(&host);
-    node.docker("network create -d macvlan -o parent=eth0 --subnet 192.168.1.0/24 --ip-range 192.168.1.64/28 lan");
-    node.start_container("--net lan", "first");
-    let before = addresses(&node, "first");
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+    node.docker("network create -d macvlan -o parent=eth0 --subnet 192.168.1.0/24 cameras");
+    node.docker("network create proxy");
+    node.start_container("--net cameras", "recorder");
+    node.docker("network connect proxy recorder");
+    let before = default_route(&node, "recorder");
 
+    // Before version 29, Docker has given it a gateway on its first network.
+    if before.is_none() {
+        let refusal = node.daemon.cli(["network", "migrate", "--dry-run", "cameras"]).unwrap();
+        assert!(!refusal.success(), "{refusal}");
+        node.docker(refusal.stderr.split('`').find_map(|part| part.strip_prefix("docker ")).unwrap());
+    }
+    node.ok("network migrate cameras");
+    assert_eq!(default_route(&node, "recorder"), before);
+}
+
+#[test]
+fn service_keeps_an_address_that_a_removed_container_once_asked_for() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{} -o parent=eth0 {POOL} trial", super::MACVLAN));
+    node.start_container("--net trial --ip 192.168.1.64", "test");
+    node.docker("rm -f test");
+    node.docker("network rm trial");
+
+    node.docker(&format!("network create -d macvlan -o parent=eth0 {POOL} lan"));
+    node.start_container("--net lan", "web");
     node.ok("network migrate lan");
-    assert_eq!(addresses(&node, "first"), before);
-    node.ping("first", "192.168.1.254");
+    for update in 0..3 {
+        node.docker("rm -f web");
+        node.start_container("--net lan", "web");
+        assert!(addresses(&node, "web").contains("192.168.1.64/24"), "update {update}");
+    }
 }
 
 #[test]
@@ -128,16 +192,18 @@ fn port_mappings_that_take_effect_are_announced() {
 }
 
 #[test]
-fn refusal_of_the_trial_network_has_only_the_drivers_code() {
+fn clash_of_settings_is_refused_by_the_dry_run_too() {
     let (host, _router) = lan();
     let node = DockerHost::start(&host);
     node.docker(&format!("network create -d macvlan -o parent=eth0 {POOL} lan"));
     node.ok(&format!("network create {POOL} -o parent=eth0 -o macvlan_mode=private lan"));
 
-    let output = node.daemon.cli(["network", "migrate", "lan"]).unwrap();
-    assert_eq!(output.code(), Some(1), "{output}");
-    assert!(output.stderr.contains("[subnet_overlap]"), "{output}");
-    assert!(!output.stderr.contains("[runtime_unavailable]"), "{output}");
+    for command in ["network migrate --dry-run lan", "network migrate lan"] {
+        let output = node.daemon.cli(command.split(' ')).unwrap();
+        assert_eq!(output.code(), Some(1), "{output}");
+        assert!(output.stderr.contains("[subnet_overlap]"), "{output}");
+        assert!(!output.stderr.contains("[runtime_unavailable]"), "{output}");
+    }
     assert_eq!(driver(&node), "macvlan");
 }
 

@@ -1,10 +1,11 @@
 //! The settings of a Docker network, from which it can be created with either driver.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ::daemon::NetworkSummary;
 use ipnet::IpNet;
-use model::{ErrorCode, NetworkSpec, PublishedPorts};
+use model::{ErrorCode, NetworkSpec, PublishedPorts, Runtime, Subnet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -63,18 +64,37 @@ struct Pool {
     auxiliary_addresses: BTreeMap<String, String>,
 }
 
-impl Definition {
-    /// Inspects `network`. Fails if it is of a kind that cannot be migrated.
-    pub(super) fn read(docker: &Docker, NetworkSummary { id, name, .. }: &NetworkSummary) -> Result<Self, Error> {
-        let inspected = docker.client.get(&format!("/networks/{id}"));
-        let definition: Self = inspected.map_err(docker::failed(&format!("inspect Docker network {name}")))?;
+impl Pool {
+    /// Returns the address that Docker's IPAM driver assigns first, and that older versions make the gateway.
+    fn first_address(&self) -> IpAddr {
+        match self.ip_range.parse::<IpNet>() {
+            Ok(range) if range.network() != self.subnet.network() => range.network(),
+            _ => Subnet::bare(self.subnet.trunc()).presumed_router().unwrap_or(self.subnet.network()),
+        }
+    }
+}
 
-        let reason = if !matches!(definition.driver.as_str(), "macvlan" | "ipvlan") {
+impl Definition {
+    /// Inspects `network`, whatever its driver.
+    pub(super) fn inspect(docker: &Docker, NetworkSummary { id, name, .. }: &NetworkSummary) -> Result<Self, Error> {
+        docker.client.get(&format!("/networks/{id}")).map_err(docker::failed(&format!("inspect Docker network {name}")))
+    }
+
+    /// Inspects `network`. Fails if it is of a kind that cannot be migrated.
+    pub(super) fn read(docker: &Docker, network: &NetworkSummary) -> Result<Self, Error> {
+        let definition = Self::inspect(docker, network)?;
+        let name = &network.name;
+
+        let reason = if !definition.is_on_lan() {
             format!("its driver is {}, not macvlan or ipvlan", definition.driver)
         } else if definition.scope != "local" {
             "it belongs to a swarm".to_owned()
         } else if !matches!(definition.ipam.driver.as_str(), "default" | "") {
             format!("its addresses come from the IPAM driver {}", definition.ipam.driver)
+        } else if definition.subnets_without_gateway(docker.version).iter().any(|it| Subnet::bare(*it).is_tiny()) {
+            "Docker would make one address of its point-to-point subnet a gateway; hint: recreate it with a larger \
+             subnet, or with --gateway"
+                .to_owned()
         } else {
             return Ok(definition);
         };
@@ -144,46 +164,80 @@ impl Definition {
         self.ipam.config.iter().flatten().filter(|pool| self.enable_ipv6 || pool.subnet.addr().is_ipv4())
     }
 
-    /// Returns the pools for Trunkline's IPAM driver.
-    ///
-    /// Docker asks a plugin for a gateway in every pool. If the built-in driver had none, that could take a container's
-    /// address. The subnet's own address stands for no gateway.
+    /// Returns the pools for Trunkline's IPAM driver, in which each gateway is explicit. Trunkline would otherwise
+    /// choose the host's router, and so give containers a route that they did not have.
     fn plugin_pools(&self, version: u32) -> Vec<Pool> {
         let mut pools: Vec<Pool> = self.pools().cloned().collect();
-        for pool in &mut pools {
-            if pool.gateway.is_empty() && version >= OPTIONAL_GATEWAY_VERSION {
+        for pool in pools.iter_mut().filter(|pool| pool.gateway.is_empty()) {
+            if version >= OPTIONAL_GATEWAY_VERSION {
+                // The subnet's own address stands for no gateway.
                 pool.gateway = pool.subnet.network().to_string();
+            } else if self.uses_gateways() {
+                pool.gateway = pool.first_address().to_string();
             }
         }
         pools
     }
 
-    /// Returns the same settings as a Trunkline network called `name`.
-    pub(super) fn spec(&self, name: &str) -> NetworkSpec {
+    /// Returns whether a subnet's gateway becomes the default route of its containers.
+    fn uses_gateways(&self) -> bool {
+        let is_routed = matches!(self.option("ipvlan_mode"), Some("l3" | "l3s"));
+        let is_isolated = self.is_on_lan() && self.parent().is_empty();
+        !self.internal && !is_routed && !is_isolated
+    }
+
+    fn is_on_lan(&self) -> bool {
+        matches!(self.driver.as_str(), "macvlan" | "ipvlan")
+    }
+
+    /// Returns the subnets in which Docker of this major `version` has no gateway, but treats the network as if it had.
+    pub(super) fn subnets_without_gateway(&self, version: u32) -> Vec<IpNet> {
+        if version < OPTIONAL_GATEWAY_VERSION || !self.is_on_lan() || !self.uses_gateways() {
+            return Vec::new();
+        }
+        self.pools().filter(|pool| pool.gateway.is_empty()).map(|pool| pool.subnet).collect()
+    }
+
+    /// Returns whether Docker can choose the network for a container's default route in one address family.
+    pub(super) fn offers_default_route(&self, ipv6: bool) -> bool {
+        let has_family = if ipv6 { self.enable_ipv6 } else { self.enable_ipv4 != Some(false) };
+        let mut family = self.pools().filter(|pool| pool.subnet.addr().is_ipv6() == ipv6);
+        let has_opted_out = family.any(|pool| pool.gateway == pool.subnet.network().to_string());
+        has_family && !self.internal && !(has_opted_out && self.uses_gateways())
+    }
+
+    /// Returns whether a network that [offers a default route](Self::offers_default_route) really provides one.
+    pub(super) fn has_gateway(&self, version: u32, ipv6: bool) -> bool {
+        self.subnets_without_gateway(version).iter().all(|subnet| subnet.addr().is_ipv6() != ipv6)
+    }
+
+    /// Returns the same settings as a Trunkline network called `name`, in the Docker of this major `version`.
+    pub(super) fn spec(&self, name: &str, version: u32) -> NetworkSpec {
         let mut spec = NetworkSpec {
             name: name.to_owned(),
             driver: self.driver.clone(),
             ipv6: self.enable_ipv6,
             internal: self.internal,
             options: self.options.clone().unwrap_or_default(),
+            labels: [(Runtime::Docker.network_label(), self.id.clone())].into(),
             ..NetworkSpec::default()
         };
         // Some versions repeat these flags among the options.
         spec.options.retain(|key, _| !key.starts_with("com.docker.network.enable_ipv"));
 
-        // Docker lists a subnet once for each of its ranges.
-        for pool in self.pools() {
+        // Docker lists a subnet once for each of its ranges, and uses the first gateway.
+        for pool in self.plugin_pools(version) {
             let subnet = pool.subnet.trunc().to_string();
             if !spec.subnets.contains(&subnet) {
                 spec.subnets.push(subnet);
-            }
-            if !pool.gateway.is_empty() && !spec.gateways.contains(&pool.gateway) {
-                spec.gateways.push(pool.gateway.clone());
+                if !pool.gateway.is_empty() {
+                    spec.gateways.push(pool.gateway);
+                }
             }
             if let Ok(range) = pool.ip_range.parse::<IpNet>() {
                 spec.ip_ranges.push(range.trunc().to_string());
             }
-            spec.aux_addresses.extend(pool.auxiliary_addresses.clone());
+            spec.aux_addresses.extend(pool.auxiliary_addresses);
         }
         spec
     }
@@ -194,7 +248,7 @@ mod tests {
     use super::*;
 
     fn with_pools(pools: Value) -> Definition {
-        let network = json!({ "Driver": "ipvlan", "Options": null, "IPAM": { "Driver": "default", "Config": pools } });
+        let network = json!({ "Driver": "ipvlan", "Options": { "parent": "eth0" }, "IPAM": { "Config": pools } });
         serde_json::from_value(network).unwrap()
     }
 
@@ -203,14 +257,15 @@ mod tests {
         let definition = with_pools(json!([{ "Subnet": "10.30.0.0/24", "IPRange": "" }]));
         let gateway = |driver, version| definition.request(driver, version)["IPAM"]["Config"][0]["Gateway"].clone();
         assert_eq!(gateway(Driver::Trunkline, 29), "10.30.0.0");
-        assert_eq!(gateway(Driver::Trunkline, 26), "");
+        assert_eq!(gateway(Driver::Trunkline, 26), "10.30.0.1");
         assert_eq!(gateway(Driver::BuiltIn, 29), "");
     }
 
     #[test]
     fn spec_omits_what_older_versions_of_docker_ignore() {
         let pools = json!([{ "Subnet": "10.30.0.7/24", "IPRange": "10.30.0.70/28" }, { "Subnet": "fd00::/64" }]);
-        let spec = with_pools(pools).spec("lan");
+        let spec = with_pools(pools).spec("lan", 26);
+        assert_eq!(spec.gateways, ["10.30.0.64"]);
         assert_eq!(spec.subnets, ["10.30.0.0/24"]);
         assert_eq!(spec.ip_ranges, ["10.30.0.64/28"]);
     }

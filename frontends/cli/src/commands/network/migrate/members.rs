@@ -8,7 +8,7 @@ use model::{EndpointOptions, ErrorCode, PublishedPorts};
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
-use super::failure;
+use super::{default_route, failure};
 use crate::docker::{self, Container, Docker, EndpointConfig};
 use crate::error::Error;
 
@@ -98,6 +98,9 @@ pub(super) fn list(
         let is_saved = members.iter().any(|member| member.id == summary.id);
         if !container.has_network(&definition.name) || (is_saved && !container.is_attached(&definition.name)) {
             continue;
+        }
+        if !is_saved {
+            default_route::check(docker, definition, &networks, &container, &name)?;
         }
         members.retain(|member| member.id != summary.id);
         let config = pinned_config(&container, definition, &members).map_err(docker::failed(&inspect))?;

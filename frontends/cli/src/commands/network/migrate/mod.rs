@@ -7,6 +7,7 @@
 //! The journal does not record progress. [`switch`] compares Docker's state with it and does what is missing, so the
 //! same code migrates, continues after a crash, and returns to Docker's driver after a failure.
 
+mod default_route;
 mod definition;
 mod journal;
 mod members;
@@ -108,7 +109,7 @@ fn prepare(args: &Args, session: &Session, docker: &Docker, journal: &Journal) -
         // An earlier run may have been killed.
         preflight::remove_trial(docker)?;
     }
-    preflight::check_settings(session, &definition)?;
+    preflight::check_settings(session, docker, &definition)?;
     if !args.dry_run {
         preflight::try_driver(docker, &definition)?;
     }

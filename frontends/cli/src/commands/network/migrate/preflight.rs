@@ -15,7 +15,7 @@ use crate::session::Session;
 const TRIAL_NETWORK: &str = "trunkline-migration-trial";
 
 /// Lets the daemon validate the network's settings, and prints its warnings. Changes nothing.
-pub(super) fn check_settings(session: &Session, definition: &Definition) -> Result<(), Error> {
+pub(super) fn check_settings(session: &Session, docker: &Docker, definition: &Definition) -> Result<(), Error> {
     let name = &definition.name;
     Name::new(NameKind::Network, name)?;
     let mut daemon = session.daemon()?;
@@ -23,10 +23,11 @@ pub(super) fn check_settings(session: &Session, definition: &Definition) -> Resu
 
     // The real name is taken if another host of the cluster has migrated first, which is no obstacle.
     let unused_name = format!("{TRIAL_NETWORK}-plan");
-    let plan = daemon.send(&call::plan_network(&definition.spec(&unused_name)))?;
+    let spec = definition.spec(&unused_name, docker.version);
+    let subnets = spec.resolve()?.subnets;
 
     // Docker would accept the new network, and fail only when a container connects.
-    if let Some(rival) = networks.iter().find(|other| is_rival(other, name, &plan.subnets)) {
+    if let Some(rival) = networks.iter().find(|other| is_rival(other, name, &subnets)) {
         let rival = &rival.name;
         let message = format!(
             "cannot migrate network {name}, because Trunkline's network {rival} has the same name or address pool; \
@@ -35,6 +36,7 @@ pub(super) fn check_settings(session: &Session, definition: &Definition) -> Resu
         return Err(failure(ErrorCode::NetworkExists, message));
     }
 
+    let plan = daemon.send(&call::plan_network(&spec))?;
     for warning in &plan.warnings {
         output::warn(&warning.replace(&unused_name, name));
     }
@@ -43,15 +45,20 @@ pub(super) fn check_settings(session: &Session, definition: &Definition) -> Resu
 
 /// Returns whether a Docker network with this `name` and these `subnets` can neither join `other` nor coexist with it.
 fn is_rival(other: &NetworkView, name: &str, subnets: &[Subnet]) -> bool {
-    if other.name == name {
-        return other.driver == DriverKind::Overlay;
-    }
     if other.name.starts_with(TRIAL_NETWORK) {
         return false;
     }
 
-    let mut used = other.subnets.iter().map(|used| &used.subnet).filter(|subnet| !subnet.learned);
-    used.any(|used| subnets.iter().any(|own| own.prefix == used.prefix && own.ranges == used.ranges))
+    for used in other.subnets.iter().map(|used| &used.subnet).filter(|subnet| !subnet.learned) {
+        let Some(own) = subnets.iter().find(|own| own.prefix == used.prefix && own.ranges == used.ranges) else {
+            continue;
+        };
+        // A network that has been updated accepts any definition, so the containers would get its gateway.
+        if other.name != name || own.gateway.is_some_and(|gateway| used.gateway != Some(gateway)) {
+            return true;
+        }
+    }
+    other.name == name && other.driver == DriverKind::Overlay
 }
 
 /// Creates a temporary network with Trunkline's driver, which shows that Docker reaches the plugin and that both accept
