@@ -21,3 +21,12 @@ body:
     attributes:
       label: Output of `sudo trunkline bug-report`
       description: Read it first, because it contains names and IP addresses. You can also attach it as a file.
+  - type: textarea
+    id: log
+    attributes:
+      label: Debug log
+      description: >-
+        If the problem involves your router, DHCP or a `.local` name, run `sudo systemctl edit trunkline`, add
+        `Environment=TRUNKLINE_LOG=debug` below `[Service]`, and run `sudo systemctl restart trunkline`. Repeat the
+        problem, and attach the output of `sudo journalctl -u trunkline --since -10min`. It contains names and
+        addresses, but no keys or passwords. Afterward, remove the line and restart the daemon again.

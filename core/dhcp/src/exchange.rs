@@ -67,7 +67,22 @@ pub trait StateMachine {
     fn poll(&mut self, now: Duration) -> Action<Self::Outcome>;
 
     /// Handles a received Ethernet frame. Frames that do not belong to this exchange are ignored.
-    fn handle_frame(&mut self, now: Duration, frame: &[u8]);
+    fn handle_frame(&mut self, now: Duration, frame: &[u8]) -> Disposition;
+}
+
+/// What an exchange did with a received frame, for the caller's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Disposition {
+    /// The exchange acted on the message.
+    Accepted,
+    /// The exchange did not, for this reason.
+    Ignored(String),
+}
+
+impl Disposition {
+    pub(crate) fn ignored(reason: impl ToString) -> Self {
+        Self::Ignored(reason.to_string())
+    }
 }
 
 /// The next action for the caller that drives an exchange.
@@ -197,18 +212,16 @@ impl Exchange {
     }
 
     /// Converts a reply to a lease that starts at `since`. Records the reason if the reply is unusable.
-    fn validate(&mut self, reply: Reply, since: Duration) -> Option<Lease> {
+    fn validate(&mut self, reply: Reply, since: Duration) -> Result<Lease, Unusable> {
         let since = Timestamp(self.started_at.0.saturating_add(u64::try_from(since.as_millis()).unwrap_or_default()));
-        match reply.lease(&self.client, since, &self.policy) {
-            Ok(lease) => Some(lease),
-            Err(unusable) => {
-                self.unusable = Some(unusable);
-                None
-            }
+        let result = reply.lease(&self.client, since, &self.policy);
+        if let Err(unusable) = &result {
+            self.unusable = Some(unusable.clone());
         }
+        result
     }
 
-    fn handle_offer(&mut self, now: Duration, reply: Reply) {
+    fn handle_offer(&mut self, now: Duration, reply: Reply) -> Disposition {
         if self.policy.subnet_of(reply.address).is_some() {
             // The subnet is still served, so the LAN was not renumbered, even if this offer is never confirmed.
             self.policy.allow_other_subnets = false;
@@ -221,15 +234,18 @@ impl Exchange {
 
         let is_discovering = self.phase == Phase::Discovering;
         if !is_discovering && !matches!(self.phase, Phase::Requesting { server, .. } if server != reply.server) {
-            return;
+            return Disposition::ignored("an address has already been requested");
         }
-        let Some(offer) = self.validate(reply, now) else { return };
+        let offer = match self.validate(reply, now) {
+            Ok(offer) => offer,
+            Err(unusable) => return Disposition::ignored(unusable),
+        };
         self.has_offer = true;
 
         let address = match self.goal {
             Goal::Discover => {
                 self.phase = Phase::Done(Outcome::Lease(offer));
-                return;
+                return Disposition::Accepted;
             }
             // A /31 or /32 says nothing about the server's pool.
             Goal::Reclaim { address, .. } if offer.address.contains(&address) || offer.address.prefix_len() >= 31 => {
@@ -241,20 +257,28 @@ impl Exchange {
         let request = Phase::Requesting { address, server: offer.server };
         if is_discovering {
             self.enter_phase(request, now);
+            Disposition::Accepted
         } else {
             self.runner_up = Some(request);
+            Disposition::ignored("another server was faster, so this offer is used only if that one fails")
         }
     }
 
     /// Accepts a DHCPACK for the requested address even if discovery has restarted, because a busy server replies late.
-    fn handle_ack(&mut self, reply: Reply) {
-        let Some((_, since)) = self.requested.filter(|(address, _)| *address == reply.address) else { return };
-        if let Some(lease) = self.validate(reply, since) {
-            self.phase = Phase::Done(Outcome::Lease(lease));
+    fn handle_ack(&mut self, reply: Reply) -> Disposition {
+        let Some((_, since)) = self.requested.filter(|(address, _)| *address == reply.address) else {
+            return Disposition::ignored("that address was not requested");
+        };
+        match self.validate(reply, since) {
+            Ok(lease) => {
+                self.phase = Phase::Done(Outcome::Lease(lease));
+                Disposition::Accepted
+            }
+            Err(unusable) => Disposition::ignored(unusable),
         }
     }
 
-    fn handle_nak(&mut self, now: Duration, reply: Reply) {
+    fn handle_nak(&mut self, now: Duration, reply: Reply) -> Disposition {
         if let Some((address, _)) = self.requested {
             let refusal = Refusal { server: reply.server, address, reason: reply.reason.clone() };
             if self.refusals.len() < MAX_REFUSALS && !self.refusals.contains(&refusal) {
@@ -267,7 +291,7 @@ impl Exchange {
                 // Another server must not win by responding first, but it may have replaced the lease's own.
                 if reply.server != *server {
                     self.timeout = self.timeout.max(now + INITIAL_RETRY_TIMEOUT + FALLBACK_DELAY);
-                    return;
+                    return Disposition::ignored("the lease is from another server");
                 }
                 self.enter_phase(Phase::Discovering, now);
             }
@@ -282,10 +306,11 @@ impl Exchange {
                 }
                 self.enter_phase(Phase::Discovering, now + NAK_BACKOFF);
             }
-            _ => return,
+            _ => return Disposition::ignored("no request to that server is pending"),
         }
 
         self.last_nak = Some((reply.server, reply.reason));
+        Disposition::Accepted
     }
 
     /// Makes the transitions that depend only on the time.
@@ -376,17 +401,22 @@ impl StateMachine for Exchange {
         Action::Wait(wake_at)
     }
 
-    fn handle_frame(&mut self, now: Duration, frame: &[u8]) {
-        let Some(reply) = Reply::read(frame) else { return };
-        if reply.xid != self.xid || reply.mac != self.client.mac || matches!(self.phase, Phase::Done(_)) {
-            return;
+    fn handle_frame(&mut self, now: Duration, frame: &[u8]) -> Disposition {
+        let Some(reply) = Reply::read(frame) else {
+            return Disposition::ignored("it is not a valid DHCPOFFER, DHCPACK or DHCPNAK");
+        };
+        if reply.mac != self.client.mac {
+            return Disposition::ignored("it is for another client");
+        }
+        if reply.xid != self.xid || matches!(self.phase, Phase::Done(_)) {
+            return Disposition::ignored("it belongs to no pending transaction");
         }
 
         if !self.policy.allows_server(reply.server) {
             if reply.kind == ReplyKind::Offer {
                 self.unusable.get_or_insert(Unusable::ServerNotAllowed { server: reply.server });
             }
-            return;
+            return Disposition::ignored("the server is not in the network's dhcp_servers option");
         }
 
         match reply.kind {

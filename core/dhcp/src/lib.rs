@@ -27,6 +27,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod describe;
 mod exchange;
 #[cfg(feature = "fake")]
 pub mod fake;
@@ -37,7 +38,8 @@ mod request;
 pub mod v6;
 
 pub use client::stable_mac;
-pub use exchange::{Action, Exchange, Goal, Outcome, Refusal, StateMachine};
+pub use describe::describe;
+pub use exchange::{Action, Disposition, Exchange, Goal, Outcome, Refusal, StateMachine};
 pub use offer::{Reply, ReplyKind, Unusable, is_host};
 pub use policy::Policy;
 pub use request::{decline, release};

@@ -37,6 +37,11 @@ const MAX_DOMAINS: usize = 32;
 pub(crate) struct Options(BTreeMap<u8, Vec<u8>>);
 
 impl Options {
+    /// Returns the codes of all options in the message.
+    pub(crate) fn codes(&self) -> Vec<u8> {
+        self.0.keys().copied().collect()
+    }
+
     /// Collects the options of `message`, joining split options (RFC 3396). Returns `None` without a magic cookie.
     pub(crate) fn read(message: &[u8]) -> Option<Self> {
         let (header, body) = message.split_at_checked(COOKIE.end)?;

@@ -32,7 +32,11 @@ fn run(server: &mut Server, goal: Goal) -> Outcome {
     server.received.clear();
     loop {
         match exchange.poll(now) {
-            Action::Send(frame) => server.respond(&frame).iter().for_each(|answer| exchange.handle_frame(now, answer)),
+            Action::Send(frame) => {
+                if let Some(answer) = server.respond(&frame) {
+                    exchange.handle_frame(now, &answer);
+                }
+            }
             Action::Wait(until) => {
                 assert!(until > now, "the deadline must be in the future");
                 now = until;

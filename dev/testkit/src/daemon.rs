@@ -98,10 +98,15 @@ impl<'h> TestDaemon<'h> {
 
     /// Starts the daemon again after [`Self::stop`], [`Self::kill9`] or [`Self::cut_power`], and waits for it.
     pub fn launch(&mut self) -> Result<(), Error> {
+        self.launch_with_env(&[])
+    }
+
+    /// Works like [`Self::launch`], with more environment `variables`.
+    pub fn launch_with_env(&mut self, variables: &[(&str, &str)]) -> Result<(), Error> {
         self.host().power_on()?;
         let mut command = self.cli_command(["daemon", "--state-dir"]);
         command.arg(self.state_dir()).arg("--run-dir").arg(self.run_dir()).arg("--socket").arg(self.socket());
-        command.args(&self.arguments);
+        command.args(&self.arguments).envs(variables.iter().copied());
         self.process.launch(command)
     }
 

@@ -7,7 +7,7 @@ use dhcproto::v6::MessageType;
 use model::{Duid, Lease6, LeaseClient, Timestamp};
 
 use super::message::{ClientMessage, Kind, Reply};
-use crate::{Action, StateMachine};
+use crate::{Action, Disposition, StateMachine};
 
 /// The first retransmission timeout, which doubles on each retry (RFC 8415 section 15).
 const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -148,10 +148,15 @@ impl StateMachine for Exchange {
         Action::Send(frame)
     }
 
-    fn handle_frame(&mut self, now: Duration, frame: &[u8]) {
-        let Some(reply) = Reply::read(frame).filter(|reply| reply.matches(&self.client, self.xid)) else { return };
+    fn handle_frame(&mut self, now: Duration, frame: &[u8]) -> Disposition {
+        let Some(reply) = Reply::read(frame) else {
+            return Disposition::ignored("it is not an Advertise or a Reply with a client ID and a server ID");
+        };
+        if !reply.matches(&self.client, self.xid) {
+            return Disposition::ignored("it is for another client or transaction");
+        }
         if matches!(&self.phase, Phase::Extending(_, Some(server)) if *server != reply.server) {
-            return;
+            return Disposition::ignored("the lease is from another server");
         }
         let is_from_own_server = self.held.as_ref().is_some_and(|held| held.server.0 == reply.server);
         if is_from_own_server && reply.kind == Kind::Reply {
@@ -176,7 +181,9 @@ impl StateMachine for Exchange {
             (Phase::Requesting(..) | Phase::Extending(..), Kind::Reply, None) => {
                 self.enter_phase(Phase::Soliciting, now + INITIAL_RETRY_TIMEOUT / 2);
             }
-            _ => {}
+            (Phase::Soliciting, Kind::Advertise, None) => return Disposition::ignored("it has no usable address"),
+            _ => return Disposition::ignored("it does not answer the pending message"),
         }
+        Disposition::Accepted
     }
 }

@@ -211,7 +211,7 @@ impl Reply {
 }
 
 /// Iterates over encoded options, stopping at the first truncated one.
-fn options(mut bytes: &[u8]) -> impl Iterator<Item = (OptionCode, &[u8])> {
+pub(crate) fn options(mut bytes: &[u8]) -> impl Iterator<Item = (OptionCode, &[u8])> {
     std::iter::from_fn(move || {
         let (head, rest) = bytes.split_first_chunk::<4>()?;
         let code = u16::from_be_bytes([head[0], head[1]]);

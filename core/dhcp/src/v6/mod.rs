@@ -9,9 +9,10 @@ pub mod fake;
 mod message;
 
 pub use exchange::{Exchange, Goal, Outcome};
+pub(crate) use message::options;
 pub use message::{Kind, Reply, release};
 
 /// The port that clients listen on.
-const CLIENT_PORT: u16 = 546;
+pub(crate) const CLIENT_PORT: u16 = 546;
 /// The port that servers and relays listen on.
-const SERVER_PORT: u16 = 547;
+pub(crate) const SERVER_PORT: u16 = 547;

@@ -24,6 +24,7 @@ pub(super) fn reply(input: &[u8]) {
     for _ in 0..2 {
         assert!(!matches!(exchange.poll(Duration::ZERO), Action::Wait(until) if until.is_zero()));
         exchange.handle_frame(Duration::ZERO, &frame);
+        assert!(dhcp::describe(&frame).is_none_or(|line| !line.contains('\n')), "a server can forge lines of the log");
     }
     assert!(matches!(exchange.poll(Duration::from_secs(9)), Action::Done(_)));
     let Some(reply) = Reply::read(&frame) else { return };
@@ -49,6 +50,7 @@ pub(super) fn reply6(input: &[u8]) {
     for _ in 0..2 {
         assert!(!matches!(exchange.poll(Duration::ZERO), Action::Wait(until) if until.is_zero()));
         exchange.handle_frame(Duration::ZERO, &frame);
+        assert!(dhcp::describe(&frame).is_none_or(|line| !line.contains('\n')), "a server can forge lines of the log");
     }
     assert!(matches!(exchange.poll(Duration::from_secs(9)), Action::Done(_)));
     v6::Reply::read(&frame);

@@ -424,3 +424,33 @@ fn leases_renews_and_recovers(start: fn(&Host, u32) -> Result<DhcpServer, testki
     until!(fixture.cli("check").success());
     fixture.ok("rm -f web db dns");
 }
+
+#[test]
+fn debug_log_has_each_message_but_no_vendor_option_or_library() {
+    let host = Host::new("host").unwrap();
+    let (_switch, router) = lan(&host);
+    let options = ["--no-ping", "--dhcp-option-force=224,hunter2"];
+    let _server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &options).unwrap();
+    let mut fixture = TestHost::start(&host);
+    fixture.daemon.stop().unwrap();
+    fixture.daemon.launch_with_env(&[("TRUNKLINE_LOG", "debug")]).unwrap();
+
+    fixture.create_with_warning(NETWORK);
+    fixture.ok("run --rm --net lan true");
+    until!(fixture.daemon.log().contains("DHCPRELEASE"));
+    fixture.ok("network update -o dhcp_servers=192.168.1.2 -o dhcp_timeout=2 lan");
+    assert!(!fixture.cli("run --rm --net lan true").success());
+
+    let log = fixture.daemon.log();
+    for parts in [
+        ["sent", "DHCPDISCOVER", "eth0"],
+        ["accepted", "DHCPOFFER", "224"],
+        ["sent", "DHCPREQUEST", "server=192.168.1.1"],
+        ["accepted", "DHCPACK", "lease=3600s"],
+        ["ignored", "DHCPOFFER", "dhcp_servers"],
+    ] {
+        assert!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}: {log}");
+    }
+    assert!(!log.contains("hunter2"), "{log}");
+    assert!(log.lines().all(|line| !line.contains("DEBUG") || line.contains("DEBUG trunkline")), "{log}");
+}

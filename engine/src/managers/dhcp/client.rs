@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
+use dhcp::{Action, Disposition, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
 use model::{EndpointId, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass};
 use parking_lot::Mutex;
@@ -49,14 +49,20 @@ pub(super) fn run_exchange<C: StateMachine>(
             now = Duration::MAX;
         }
         match exchange.poll(now) {
-            Action::Send(frame) => socket.send(&frame),
+            Action::Send(frame) => {
+                log_message(lan, &frame, "sent", None);
+                socket.send(&frame);
+            }
             Action::Wait(until) => {
                 let until = until.min(now + CANCEL_POLL_INTERVAL);
                 let received = socket.receive(until.saturating_sub(now));
                 match received.map_err(Error::kernel("receive DHCP replies on", &lan.parent))? {
                     Some(frame) => {
                         now = now.max(started.elapsed());
-                        exchange.handle_frame(now, &frame);
+                        match exchange.handle_frame(now, &frame) {
+                            Disposition::Accepted => log_message(lan, &frame, "accepted", None),
+                            Disposition::Ignored(reason) => log_message(lan, &frame, "ignored", Some(&reason)),
+                        }
                     }
                     // The receive timed out, so advance to the deadline even if the clock has not reached it.
                     None => now = until.max(started.elapsed()),
@@ -64,6 +70,15 @@ pub(super) fn run_exchange<C: StateMachine>(
             }
             Action::Done(outcome) => return Ok(outcome),
         }
+    }
+}
+
+/// Logs what was done with a DHCP message, so that a bug report shows how an unfamiliar server behaves.
+fn log_message(lan: &LanInterface, frame: &[u8], verb: &str, reason: Option<&str>) {
+    if tracing::enabled!(tracing::Level::DEBUG)
+        && let Some(message) = dhcp::describe(frame)
+    {
+        tracing::debug!(parent = %lan.parent, reason, "{verb} {message}");
     }
 }
 
@@ -85,7 +100,10 @@ pub(super) fn report_refusals(cx: &Context, network: &Network, id: &EndpointId, 
 /// Sends a message that has no reply, such as DHCPRELEASE or DHCPDECLINE. Failures are logged.
 pub(super) fn send_message(cx: &Context, lan: &LanInterface, frame: Vec<u8>) {
     match cx.kernel.open_dhcp_socket(lan) {
-        Ok(socket) => socket.send(&frame),
+        Ok(socket) => {
+            log_message(lan, &frame, "sent", None);
+            socket.send(&frame);
+        }
         Err(error) => tracing::warn!(
             parent = %lan.parent, %error,
             "failed to notify the DHCP server; the lease will be left to expire"

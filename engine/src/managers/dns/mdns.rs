@@ -91,6 +91,12 @@ impl DnsManager {
         status.conflicts.retain(|(label, _)| wanted.contains(label));
         self.offer_to_router(cx, &registry, &status);
 
+        let known = self.mdns.lock().get(&endpoint.id).map(|known| known.conflicts.clone()).unwrap_or_default();
+        for (name, other) in status.conflicts.iter().filter(|conflict| !known.contains(conflict)) {
+            let is_kept = status.held.contains(name);
+            tracing::debug!(endpoint = %endpoint.display_name(), name, %other, is_kept, "mDNS name conflict");
+        }
+
         let held = status.held.clone();
         let previous = self.mdns.lock().insert(endpoint.id.clone(), status);
         if previous.map(|previous| previous.held).unwrap_or_default() != held {

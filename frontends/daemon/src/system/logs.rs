@@ -69,7 +69,9 @@ pub(crate) fn start(format: LogFormat) {
         // Log less on a terminal, which the user may still be using for other commands.
         EnvFilter::new("warn")
     } else {
-        EnvFilter::builder().with_default_directive(LevelFilter::INFO.into()).parse_lossy(directives)
+        EnvFilter::builder()
+            .with_default_directive(LevelFilter::INFO.into())
+            .parse_lossy(limit_to_trunkline(&directives))
     };
 
     // systemd sets this variable when output is connected to the journal; see systemd.exec(5).
@@ -82,4 +84,18 @@ pub(crate) fn start(format: LogFormat) {
         LogFormat::Text => builder.with_ansi(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
+}
+
+/// Applies a bare `debug` or `trace` only to Trunkline's crates. Libraries would bury their lines, and could log the
+/// headers and payloads that carry credentials. A directive that names a library still enables it.
+fn limit_to_trunkline(directives: &str) -> String {
+    let mut limited = Vec::new();
+    for directive in directives.split(',') {
+        if directive.trim().parse::<Level>().is_ok_and(|level| level > Level::INFO) {
+            limited.push(format!("info,trunkline={}", directive.trim()));
+        } else {
+            limited.push(directive.to_owned());
+        }
+    }
+    limited.join(",")
 }
