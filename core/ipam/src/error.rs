@@ -119,15 +119,17 @@ pub enum Error {
     /// All addresses in the dynamic ranges are in use.
     #[error(
         "no available {family} addresses on this network's address pools: {network} ({}); hint: all addresses are in \
-         use by containers or other devices on the LAN; remove a container, or widen the range with \
-         `trunkline network update --ip-range RANGE {network}`",
-        list(ranges)
+         use by containers or other devices on the LAN; {}",
+        list(ranges),
+        exhaustion_hint(network, ranges, subnets)
     )]
     Exhausted {
         /// The network.
         network: String,
         /// The requested address family.
         family: Family,
+        /// The network's subnets in that family.
+        subnets: Vec<IpNet>,
         /// The ranges (or whole subnets) that were tried, in order.
         ranges: Vec<AddressRange>,
     },
@@ -205,4 +207,12 @@ fn holder(by: &Option<Holder<String>>) -> String {
         Some(by) => format!(" (in use: {by})"),
         None => String::new(),
     }
+}
+
+/// Returns how to get more addresses on a `network` that allocates from `ranges` of its `subnets`.
+pub fn exhaustion_hint(network: &str, ranges: &[AddressRange], subnets: &[IpNet]) -> String {
+    if subnets.iter().all(|subnet| ranges.contains(&AddressRange::from(*subnet))) {
+        return "remove a container, or create a new network with a larger subnet".into();
+    }
+    format!("remove a container, or widen the range with `trunkline network update --ip-range RANGE {network}`")
 }

@@ -38,7 +38,7 @@ mod spec;
 pub use address::Family;
 pub use defaults::{SplitPool, global_default_pools, local_default_pools, ula_pool};
 pub use dynamic::Order;
-pub use error::{Error, Result};
+pub use error::{Error, Result, exhaustion_hint};
 pub use pool::{Counts, ExternalDevice, Holder};
 pub use space::{AddressSpace, Claim, ExternalDevices, NetworkKey};
 pub use spec::PoolSpec;

@@ -96,8 +96,8 @@ fn pools_of_the_family_are_tried_in_order() {
     assert_eq!(
         next4(&mut space, "n"),
         "no available IPv4 addresses on this network's address pools: n (10.0.1.0/30, 10.0.0.0/30); hint: all \
-         addresses are in use by containers or other devices on the LAN; remove a container, or widen the range with \
-         `trunkline network update --ip-range RANGE n`"
+         addresses are in use by containers or other devices on the LAN; remove a container, or create a new network \
+         with a larger subnet"
     );
     assert_eq!(next6(&mut space, "n"), "2001:db8::1");
     // A released address in the first pool is preferred over any address in the second.

@@ -66,7 +66,10 @@ pub(crate) fn choose_except(
     }
 
     let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::Ipv6 } else { Family::Ipv4 };
-    let exhausted = ipam::Error::Exhausted { network: network.name.to_string(), family, ranges: ranges.to_vec() };
+    let prefixes = network.subnets.iter().map(|subnet| subnet.prefix);
+    let subnets = prefixes.filter(|prefix| ranges.iter().any(|range| prefix.contains(&range.first()))).collect();
+    let exhausted =
+        ipam::Error::Exhausted { network: network.name.to_string(), family, subnets, ranges: ranges.to_vec() };
     Err(Error::ipam(&network.name)(exhausted))
 }
 

@@ -123,11 +123,9 @@ pub(crate) fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> 
         });
         if !subnets.is_empty() && !has_free_address {
             let name = &network.name;
-            let hint = if subnets.iter().all(|subnet| subnet.ranges.is_empty()) {
-                "remove a container, or create a network with a larger subnet".to_owned()
-            } else {
-                format!("widen the range with `trunkline network update --ip-range RANGE {name}`")
-            };
+            let prefixes: Vec<_> = subnets.iter().map(|subnet| subnet.prefix).collect();
+            let ranges = allocator.dynamic_ranges(name, |prefix| prefixes.contains(prefix));
+            let hint = ipam::exhaustion_hint(name.as_str(), &ranges, &prefixes);
             let message = format!("network {name} has no free {family} addresses; hint: {hint}");
             found.push(Finding::new(FindingCode::PoolExhausted, Subject::Pool, name, message));
         }

@@ -171,6 +171,7 @@ impl<N: NetworkKey> AddressSpace<N> {
         Err(Error::Exhausted {
             network: network.to_string(),
             family: keys.first().map_or(Family::Ipv4, |(_, subnet)| Family::of_net(subnet)),
+            subnets: keys.iter().map(|(_, subnet)| *subnet).collect(),
             ranges: keys.iter().filter_map(|key| self.spec(network, *key)).flat_map(PoolSpec::dynamic).collect(),
         })
     }
