@@ -3,7 +3,7 @@
 //! Each member diagnoses itself, because only it can read its log and its disk. Other hosts ask it on demand.
 
 use std::net::{IpAddr, UdpSocket};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::StoreMonitor;
 use model::FindingCode::{self, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
@@ -12,7 +12,7 @@ use model::{ErrorCode, HostId, Subject};
 use serde::{Deserialize, Serialize};
 use store::Txn;
 
-use crate::control::Request;
+use crate::control::{Participation, Request};
 use crate::error::Result;
 use crate::etcd::crash::{Cause, Crash};
 use crate::node::Node;
@@ -20,9 +20,12 @@ use crate::plan::VOTERS;
 use crate::records::{self, Member};
 use crate::state::State;
 use crate::upgrade::VersionChange;
-use crate::{CLUSTER_PORT, STORE_PORT, redundancy, relocation, system};
+use crate::{connection_requirements, redundancy, relocation, system};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a member gets to learn of the leader, as after an election or its own restart.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Free space in MiB below which the disk counts as full.
 const FULL_MIB: u64 = 8;
 /// Free space in MiB that a new member needs. etcd preallocates two log files of 64 MB.
@@ -197,9 +200,9 @@ pub(crate) fn request_rebuild(node: &Node) -> Result<()> {
 
 /// The state of a member, as this host sees it.
 pub(crate) struct Health {
-    /// Whether its etcd responds.
+    /// Whether its etcd responds, and follows the leader if there is one.
     pub(crate) online: bool,
-    /// The problem that its daemon reports.
+    /// The problem that its daemon or its etcd reports.
     pub(crate) reported: Option<FindingCode>,
     pub(crate) finding: Option<Finding>,
 }
@@ -209,20 +212,31 @@ pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
     // If the members reject this host, their silence says nothing about them.
     let has_access = !state.host.revoked && state.has_store_certificate();
 
-    system::in_parallel(&state.directory.members, |member| {
-        let (responds, answer) = std::thread::scope(|scope| {
-            let status = scope.spawn(|| node.etcd_responds(member));
+    let responses = system::in_parallel(&state.directory.members, |member| {
+        std::thread::scope(|scope| {
+            let status = scope.spawn(|| node.participation(member));
             let answer = request_diagnosis(node, state, member);
             (status.join().unwrap_or_default(), answer)
-        });
+        })
+    });
+    let has_leader = responses.iter().any(|(participation, _)| *participation == Participation::Active);
+    let members: Vec<_> = state.directory.members.iter().zip(responses).collect();
+
+    system::in_parallel(&members, |(member, (participation, answer))| {
+        if has_leader && *participation == Participation::Leaderless && stays_leaderless(node, member) {
+            let fault = answer.clone().ok().flatten().filter(|fault| fault.code == StoreDiskFull);
+            let fault = fault.unwrap_or_else(|| cut_off(member));
+            return Health { online: false, reported: Some(fault.code), finding: Some(fault.finding(node, member)) };
+        }
+
         // A slow disk also delays the status request.
-        let is_slow = matches!(&answer, Ok(Some(fault)) if fault.code == StoreDiskSlow);
-        let online = responds || is_slow;
+        let is_slow = matches!(answer, Ok(Some(fault)) if fault.code == StoreDiskSlow);
+        let online = *participation != Participation::Silent || is_slow;
 
         // A report of crashes outlasts the start that ended them.
         let reported = answer.clone().ok().flatten().filter(|fault| !online || is_slow || fault.code == StoreDiskFull);
         let fault = if reported.is_none() && !online && has_access {
-            Some(unresponsive(node, member, &answer))
+            Some(unresponsive(node, member, answer))
         } else {
             reported.clone()
         };
@@ -230,6 +244,24 @@ pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
         let finding = moved.or_else(|| fault.map(|fault| fault.finding(node, member)));
         Health { online, reported: reported.map(|fault| fault.code), finding }
     })
+}
+
+/// Returns whether the etcd of `member` still has no leader after [`LEADER_WAIT`].
+fn stays_leaderless(node: &Node, member: &Member) -> bool {
+    let started = Instant::now();
+    while started.elapsed() < LEADER_WAIT {
+        std::thread::sleep(LEADER_POLL_INTERVAL);
+        if node.participation(member) == Participation::Active {
+            return false;
+        }
+    }
+    true
+}
+
+/// Describes an etcd that has no leader, although the other members do.
+fn cut_off(member: &Member) -> Fault {
+    let hint = format!("between {} and the other members, check that {}", member.name, connection_requirements());
+    Fault::new(StoreMemberDown, "runs, but is cut off from the leader", hint)
 }
 
 fn request_diagnosis(node: &Node, state: &State, member: &Member) -> Result<Option<Fault>> {
@@ -242,17 +274,17 @@ fn request_diagnosis(node: &Node, state: &State, member: &Member) -> Result<Opti
 /// Describes an etcd that does not respond, if the `answer` of its daemon does not explain why.
 fn unresponsive(node: &Node, member: &Member, answer: &Result<Option<Fault>>) -> Fault {
     let name = &member.name;
+    let requirements = connection_requirements();
     let hint = match answer {
         Ok(_) if member.serial == node.state().host.serial => {
             format!("it may be waiting for its disk or the other voters; see {}", node.etcd_files().log_location())
         }
         Ok(_) if node.state().authority.is_none() => format!("run `trunkline check` on {name}"),
-        Ok(_) => format!("it may be waiting for the other voters; otherwise open TCP port {STORE_PORT} on {name}"),
+        Ok(_) => format!("it may be waiting for the other voters; otherwise check that {requirements}"),
         Err(error) if error.code == ErrorCode::ClockSkew => format!("check both clocks: {}", error.cause()),
         Err(_) => format!(
-            "{name} is unreachable from here, so check this host's own network first. Then start {name} and open its \
-             TCP ports {CLUSTER_PORT} and {STORE_PORT}. Confirm from another machine that it is really off. If it is \
-             permanently gone, {}",
+            "{name} is unreachable from here, so check this host's own network first. Then start {name}, and check \
+             that {requirements}. Confirm from another machine that it is really off. If it is permanently gone, {}",
             replacement_hint(node, member)
         ),
     };

@@ -58,3 +58,15 @@ pub const CLUSTER_PORT: u16 = 7947;
 pub const STORE_PORT: u16 = 7948;
 /// TCP port on which etcd accepts its peers.
 pub const PEER_PORT: u16 = 7949;
+
+/// All TCP ports that hosts open for each other. A hint must name them together: a firewall that blocks one usually
+/// blocks all, and a voter that is left with some of them cannot take part in the quorum.
+const PORTS: [u16; 3] = [CLUSTER_PORT, STORE_PORT, PEER_PORT];
+
+/// Returns what to check if a running host does not respond, as a clause that follows "check that".
+///
+/// A path that drops large packets lets a connection open, and then stalls it just as a firewall would.
+pub fn connection_requirements() -> String {
+    let [first, second, third] = PORTS;
+    format!("TCP ports {first}, {second} and {third} are open, on a path that carries the MTU of the hosts' interfaces")
+}

@@ -15,7 +15,7 @@ use store::gateway::Gateway;
 use store::{Address, Entry, EtcdAdmin, Options, ServerList, Servers, Store};
 
 use crate::control::client::Remote;
-use crate::control::{ClusterUpdate, Request};
+use crate::control::{ClusterUpdate, Participation, Request};
 use crate::error::{Error, Result};
 use crate::etcd::failures::Failures;
 use crate::etcd::settings::Inputs;
@@ -285,18 +285,22 @@ impl Node {
         Remote::host(&state.ca, &state.identity, id, address)
     }
 
-    /// Returns whether the etcd of `member` responds. A client has to ask the member's daemon.
-    pub(crate) fn etcd_responds(&self, member: &Member) -> bool {
+    /// Returns whether the etcd of `member` responds and has a leader. A client has to ask the member's daemon.
+    pub(crate) fn participation(&self, member: &Member) -> Participation {
         let state = self.state();
         if state.authority.is_some() {
-            return self.admin.status(&state.endpoint(member)).is_ok();
+            return match self.admin.status(&state.endpoint(member)) {
+                Ok(status) if status.has_leader => Participation::Active,
+                Ok(_) => Participation::Leaderless,
+                Err(_) => Participation::Silent,
+            };
         }
         if member.serial == state.host.serial {
-            return false;
+            return Participation::Silent;
         }
 
-        let Ok(remote) = self.member(member) else { return false };
-        remote.call(&Request::PingEtcd, store::DEFAULT_TIMEOUT).unwrap_or(false)
+        let Ok(remote) = self.member(member) else { return Participation::Silent };
+        remote.call(&Request::PingEtcd, store::DEFAULT_TIMEOUT).unwrap_or_default()
     }
 
     /// Runs `inspect` with the guarantee that nothing starts or stops etcd. The next sync starts it if necessary.

@@ -695,9 +695,9 @@ impl Engine {
         runtime_checks::collect_endpoints(&self.cx, &self.managers, reference, request)
     }
 
-    /// Lists the hosts of the cluster, sorted by name.
+    /// Lists the hosts of the cluster with their known problems, sorted by name.
     pub fn hosts(&self) -> Vec<HostView> {
-        hosts::list_hosts(&self.cx)
+        self.diagnosis().with_problems(hosts::list_hosts(&self.cx))
     }
 
     /// Lists the hosts without reading the store. Endpoint counts include only the networks that this host watches.

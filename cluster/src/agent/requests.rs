@@ -151,7 +151,9 @@ impl Handler for Requests {
             }
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
             (Request::Admit, Some(serial), _) => to_value(self.admit(serial, from)?),
-            (Request::PingEtcd, ..) => to_value(state.own_member().is_some_and(|own| node.etcd_responds(own))),
+            (Request::PingEtcd, ..) => {
+                to_value(state.own_member().map(|own| node.participation(own)).unwrap_or_default())
+            }
             (Request::Diagnose, ..) => to_value(health::diagnose(node)),
             (Request::AddMember { directory, authority }, ..) => to_value(self.add_member(directory, authority)?),
         };

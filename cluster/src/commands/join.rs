@@ -142,7 +142,15 @@ pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Resu
         return Err(already_joined());
     }
 
-    let addresses = reachable(token)?;
+    let is_own_token = token.addresses.first().is_some_and(|first| is_local(*first));
+    let addresses = match reachable(token) {
+        Err(_) if is_own_token => {
+            return Err(Error::state(
+                "this host is already in the token's cluster; hint: run this command on the host that you want to add",
+            ));
+        }
+        result => result?,
+    };
     let update: ClusterUpdate = client::first_response(&addresses, |address| {
         Remote::own_member(&state.ca, &state.identity, *address)?.call(&Request::Locate, REQUEST_TIMEOUT)
     })?;

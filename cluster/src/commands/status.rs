@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::Engine;
-use model::FindingCode::{StoreDiskFull, StoreDiskSlow};
+use model::FindingCode::{StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
 use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
 use model::view::{Finding, HostView, StoreState};
 
@@ -36,7 +36,7 @@ pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
     };
 
     let mode = if is_external { ClusterMode::External } else { ClusterMode::Standalone };
-    let views = if is_external { engine.cached_hosts() } else { Vec::new() };
+    let views = if is_external { engine.diagnosis().with_problems(engine.cached_hosts()) } else { Vec::new() };
     let hosts = views.into_iter().map(|view| unmanaged_host(view, quorum)).collect();
 
     ClusterView {
@@ -58,6 +58,7 @@ fn unmanaged_host(view: HostView, quorum: bool) -> ClusterHost {
         address: view.vtep,
         role: StoreRole::Client,
         status: quorum.then_some(view.status),
+        problems: view.problems,
         store_online: None,
         store_problem: None,
         note: None,
@@ -73,12 +74,16 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
 
     let state = node.state();
     let presence: BTreeMap<Serial, Presence> = entries.iter().filter_map(parse_presence).collect();
-    let views = engine.cached_hosts();
+    let views = engine.diagnosis().with_problems(engine.cached_hosts());
     let health = health::survey(node, &state);
     let mut hosts = hosts(&state, &health, &presence);
     if quorum {
         for host in &mut hosts {
-            host.status = views.iter().find(|view| view.id == host.id).map(|view| view.status);
+            let Some(view) = views.iter().find(|view| view.id == host.id) else { continue };
+            host.status = Some(view.status);
+            host.problems.clone_from(&view.problems);
+            // The survey above is more recent.
+            host.problems.retain(|code| ![StoreMemberDown, StoreMemberDamaged, StoreDiskFull].contains(code));
         }
     }
 
@@ -155,6 +160,7 @@ fn member_host(state: &State, member: &Member, health: &Health) -> ClusterHost {
         address: Some(member.address),
         role: if member.voter { StoreRole::Voter } else { StoreRole::Learner },
         status: None,
+        problems: Vec::new(),
         store_online: Some(health.online),
         store_problem: health.reported,
         note: None,
@@ -181,6 +187,7 @@ fn client_host(state: &State, host: &Enrollment, presence: Option<&Presence>) ->
         address: Some(presence.map_or(host.address, |presence| presence.address)),
         role: StoreRole::Client,
         status: None,
+        problems: Vec::new(),
         store_online: None,
         store_problem: None,
         note,
@@ -316,6 +323,7 @@ mod tests {
             address: None,
             role: if letter.eq_ignore_ascii_case(&'l') { StoreRole::Learner } else { StoreRole::Voter },
             status: None,
+            problems: Vec::new(),
             store_online: Some(letter.is_uppercase()),
             store_problem: letter.eq_ignore_ascii_case(&'f').then_some(StoreDiskFull),
             note: None,

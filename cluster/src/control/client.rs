@@ -133,7 +133,7 @@ pub(crate) fn source_for(address: IpAddr) -> io::Result<IpAddr> {
 }
 
 pub(crate) fn connect_error(address: IpAddr, port: u16, cause: io::ErrorKind) -> Error {
-    let hint = format!("check that Trunkline is running there and that TCP port {port} is open");
+    let hint = format!("check that Trunkline is running there and that {}", crate::connection_requirements());
     let address = SocketAddr::new(address, port);
     Error::new(ErrorCode::ClusterUnreachable, format!("failed to connect to {address}: {cause}; hint: {hint}"))
 }

@@ -48,10 +48,22 @@ pub(crate) enum Request {
     Admit,
     /// Asks a member why its etcd is down. Returns a `Fault`, or null if it knows of none.
     Diagnose,
-    /// Asks a member whether its etcd responds.
+    /// Asks a member whether its etcd responds and has a leader. Returns a `Participation`.
     PingEtcd,
     /// Makes the host a member.
     AddMember { directory: Unverified, authority: Authority },
+}
+
+/// The part that a member's etcd currently takes in the store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Participation {
+    /// It does not respond.
+    #[default]
+    Silent,
+    /// It responds, but knows no leader, so it neither receives changes nor counts toward a quorum.
+    Leaderless,
+    /// It is the leader, or follows it.
+    Active,
 }
 
 /// A host's request to join.

@@ -15,8 +15,8 @@ use crate::query::Observer;
 use crate::runtime::Selector;
 use crate::url::Url;
 use crate::{
-    Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, Verdict, lan, multicast, processes,
-    several, step, verdict, web,
+    Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, Verdict, known, lan, multicast,
+    processes, several, step, verdict, web,
 };
 
 /// Tests whether the request's source can reach its destination, and explains the result.
@@ -30,6 +30,7 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     cx.is_from_lan = request.source.is_empty();
     let mut first = investigate(&cx, request)?;
     if first.verdict != Verdict::Reachable {
+        first.known = known::findings(&cx, &first);
         return Ok(first);
     }
     if let Some(caveat) = multicast_caveat(&cx, &first) {

@@ -11,7 +11,8 @@
 //! `path` combines them for one flow. `dns`, `address`, `loss`, `mtu` and `processes` add what one packet cannot show.
 //! `destination` finds the addresses of a name, `several` combines their results, and `containers` asks the runtimes.
 //! `lan` takes the place of a device on the LAN and resolves `.local` names, and `web` tests the server behind a URL.
-//! `multicast` handles broadcast and multicast destinations, without a probe. See `design/diagnosis.md`.
+//! `multicast` handles broadcast and multicast destinations, without a probe. `known` adds the daemon's findings. See
+//! `design/diagnosis.md`.
 //!
 //! # Example
 //!
@@ -47,6 +48,7 @@ mod dns;
 mod floating;
 mod inventory;
 mod investigate;
+mod known;
 mod lan;
 mod loss;
 mod mtu;

@@ -14,6 +14,17 @@ use crate::observation::{Entry, Flow, Route, Space, State, Traced};
 use crate::runtime::{Container, Selector, Silence};
 use crate::{Family, Protocol};
 
+/// How much a host knows about the containers of other hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Membership {
+    /// It is in no cluster, and knows none of them.
+    Standalone,
+    /// It follows the cluster's store.
+    Connected,
+    /// It cannot follow the store, so its records may be out of date.
+    Disconnected,
+}
+
 /// Access to the cluster's hosts, the clock and randomness.
 pub trait Observer {
     /// Runs a query on a host, which may be this one.
@@ -28,7 +39,12 @@ pub trait Observer {
     /// Returns the message with which the command would fail.
     fn try_option(&self, network: &str, key: &str, value: &str) -> Result<(), String>;
 
-    /// Returns the current problems of this host, without sending any probes.
+    /// Returns whether this host's records cover the other hosts.
+    fn membership(&self) -> Membership {
+        Membership::Connected
+    }
+
+    /// Returns this host's current findings, including warnings, without sending any probes.
     fn findings(&self) -> Vec<Finding> {
         Vec::new()
     }

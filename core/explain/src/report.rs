@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use model::view::Finding;
 use model::{EndpointId, HostId, NetworkId};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,10 @@ pub struct Report {
     pub summary: String,
     /// Why probes fail, or why the result is inconclusive. Null if the destination is reachable.
     pub cause: Option<Cause>,
+    /// The daemon's current findings about the hosts, the store and the networks on the path, if `cause` is only a
+    /// symptom. They are more reliable than `fix`.
+    #[serde(default)]
+    pub known: Vec<Finding>,
     /// What to do about the cause.
     pub fix: Option<String>,
     /// Whether a host on the path could not be inspected.

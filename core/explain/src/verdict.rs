@@ -25,6 +25,10 @@ pub(crate) fn report(
         if let Some(runtime) = cx.unknown_runtime() {
             steps[index] = runtime.qualify(steps[index].clone());
         }
+        // The packet may well have arrived in a place that nobody could watch.
+        if steps[index].cause == Some(Cause::NotInspected) {
+            steps[index].status = Status::Unknown;
+        }
     } else if let Some(step) = failed_host(cx, &path.source) {
         steps = vec![step];
     } else if !verified && !steps.iter().any(is_open) {
@@ -53,6 +57,7 @@ pub(crate) fn report(
         verdict,
         summary,
         cause,
+        known: Vec::new(),
         fix,
         partial: !uninspected.is_empty(),
         uninspected,

@@ -4,7 +4,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use model::{HostId, Timestamp};
+use model::view::Finding;
+use model::{FindingCode, HostId, Subject, Timestamp};
 use trunkline_explain::observation::{Block, Class, Link, Route, Sighting, Space, State, Traced};
 use trunkline_explain::query::{Action, Answer, Outcome, Query};
 use trunkline_explain::remedy::Remedy;
@@ -29,6 +30,7 @@ struct Script {
     /// The hosts that the cluster considers failed.
     failed_hosts: Vec<HostId>,
     failed_calls: Cell<usize>,
+    findings: Vec<Finding>,
 }
 
 fn host(index: u8) -> HostId {
@@ -82,6 +84,10 @@ impl Observer for Script {
         Ok(())
     }
 
+    fn findings(&self) -> Vec<Finding> {
+        self.findings.clone()
+    }
+
     fn random(&self) -> u64 {
         0
     }
@@ -114,7 +120,15 @@ fn run(destination: &str, hosts: [Seen; 2], outcome: Outcome) -> Report {
 
 impl Script {
     fn new(hosts: [Seen; 2], outcome: Outcome) -> Self {
-        Self { hosts, outcome, blocks: Vec::new(), deviating: 0, failed_hosts: Vec::new(), failed_calls: Cell::new(0) }
+        Self {
+            hosts,
+            outcome,
+            blocks: Vec::new(),
+            deviating: 0,
+            failed_hosts: Vec::new(),
+            failed_calls: Cell::new(0),
+            findings: Vec::new(),
+        }
     }
 
     fn run(&self, destination: &str) -> Report {
@@ -294,4 +308,20 @@ fn neighbor_of_the_reply_is_traced_although_the_first_probe_was_not_sent() {
 
     let traced = observer.traced.take();
     assert!(traced.contains(&Traced::Neighbor(address(1))), "{traced:?}");
+}
+
+#[test]
+fn symptom_comes_with_the_findings_about_its_path() {
+    let findings = vec![
+        Finding::new(FindingCode::StoreUnreachable, Subject::Store, "etcd", "no store"),
+        Finding::new(FindingCode::VxlanBlocked, Subject::Host, "h2", "no tunnel"),
+        Finding::new(FindingCode::VxlanBlocked, Subject::Host, "h3", "no tunnel"),
+        Finding::new(FindingCode::GatewayUnreachable, Subject::Network, "iot", "no router"),
+        Finding::new(FindingCode::WireguardUserspace, Subject::Host, "h1", "slow"),
+    ];
+    let lost = Script { findings: findings.clone(), ..Script::new([SENT, NOTHING], Outcome::Silent) };
+    assert_eq!(lost.run("h2:80").known, findings[..2]);
+
+    let working = Script { findings, ..Script::new([SENT_AND_ANSWERED, ANSWERED], Outcome::Completed) };
+    assert_eq!(working.run("h2:80").known, []);
 }

@@ -209,7 +209,10 @@ pub struct ClusterHost {
     pub role: StoreRole,
     /// Liveness of the host's daemon. Null if the host has not finished joining, or the store is unreachable.
     pub status: Option<HostState>,
-    /// Whether the host's etcd responds. Null for a client.
+    /// The problems of the host that the serving daemon knows, except those of its etcd.
+    #[serde(default)]
+    pub problems: Vec<FindingCode>,
+    /// Whether the host's etcd responds, and follows the leader if there is one. Null for a client.
     pub store_online: Option<bool>,
     /// The problem that the host's daemon reports about its etcd, which a warning describes. Null if there is none, or
     /// if the daemon does not respond.

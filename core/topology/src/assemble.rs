@@ -80,6 +80,7 @@ impl Topology {
             networks,
             endpoints,
             services: Vec::new(),
+            warnings: Vec::new(),
             events: events::merge(&reports),
         };
 
@@ -90,6 +91,7 @@ impl Topology {
                 findings.retain(|finding| adds_to(own.unwrap_or_default(), host, finding));
             }
             topology.add_findings(&host.id, &findings);
+            topology.add_findings(&host.id, &report.warnings);
         }
         if let Some((_, report)) = reports.iter().find(|(host, _)| host.this) {
             topology.services = service::with_findings(&report.services, &report.findings);

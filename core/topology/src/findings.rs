@@ -8,9 +8,15 @@ impl Topology {
     /// Attaches the findings of the host `reporter`, skipping those that it has already reported.
     ///
     /// A finding whose object is not in the topology is attached to the reporting host, so that none is lost.
+    /// Warnings have a list of their own.
     pub fn add_findings(&mut self, reporter: &HostId, findings: &[view::Finding]) {
         for view::Finding { code, object, name, problem, hint } in findings.iter().cloned() {
             let finding = Finding { code, object, name, problem, hint, reported_by: vec![reporter.clone()] };
+            if code.is_warning() {
+                add_unique(&mut self.warnings, finding);
+                continue;
+            }
+
             let mut lists = self.findings_of_subject(reporter, &finding);
             if lists.is_empty() {
                 lists =

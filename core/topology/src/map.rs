@@ -36,6 +36,9 @@ pub struct Topology {
     /// The LAN containers of a standalone host, including the stopped ones, sorted by name. Empty in a cluster.
     #[serde(default)]
     pub services: Vec<Service>,
+    /// What does not work but raises no alarm, such as an unhealthy container or an internet outage.
+    #[serde(default)]
+    pub warnings: Vec<Finding>,
     /// The most recent events of all hosts, oldest first.
     pub events: Vec<HostEvent>,
 }
@@ -181,6 +184,9 @@ pub struct Endpoint {
     /// Whether it is the address of an exposed service whose container has stopped or been removed.
     #[serde(default)]
     pub stopped: bool,
+    /// Whether the container is starting or unhealthy.
+    #[serde(default)]
+    pub not_ready: bool,
     /// Network ID.
     pub network: NetworkId,
     /// Host ID.

@@ -20,8 +20,18 @@ pub struct Report {
     pub interfaces: Vec<Interface>,
     /// The problems that the host detects.
     pub findings: Vec<view::Finding>,
+    /// The warnings that keep the host from counting as healthy.
+    pub warnings: Vec<view::Finding>,
     /// The host's most recent events, oldest first.
     pub events: Vec<Event>,
+}
+
+impl Report {
+    /// Creates a report that has only `findings`, divided into problems and warnings.
+    pub fn of_findings(findings: Vec<view::Finding>) -> Self {
+        let (warnings, findings) = findings.into_iter().partition(|finding| finding.code.is_warning());
+        Self { findings, warnings, ..Self::default() }
+    }
 }
 
 /// Networks and endpoints, as one host sees them.
@@ -80,6 +90,7 @@ pub(crate) fn endpoint(view: &EndpointView) -> Endpoint {
         urls: Vec::new(),
         web_port: view.web_port,
         stopped: false,
+        not_ready: view.not_ready,
         network: view.network_id.clone(),
         host: view.host.clone(),
         runtime: view.runtime(),

@@ -15,6 +15,7 @@ fn host(n: u8) -> HostView {
         name: format!("h{n}"),
         this: n == 0,
         status: HostState::Alive,
+        problems: Vec::new(),
         vtep: None,
         gossip: None,
         underlay_mtu: None,

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use model::view::{Finding, StoreState};
+use model::view::{Finding, HostView, StoreState};
 use model::{EndpointId, FindingCode, HostId, NetworkId, Problem, Subject};
 use plan::routed::Uplink;
 
@@ -57,6 +57,17 @@ impl<'a> Diagnosis<'a> {
     /// Returns the findings that are not warnings, which every view shows.
     pub fn problems(self) -> Vec<Finding> {
         self.findings().into_iter().filter(|finding| !finding.code.is_warning()).collect()
+    }
+
+    /// Returns the problems and the warnings that keep a view from calling this host healthy.
+    pub fn concerns(self) -> Vec<Finding> {
+        self.findings().into_iter().filter(|finding| !finding.code.is_advice()).collect()
+    }
+
+    /// Fills in [`HostView::problems`] for all `hosts` of the cluster.
+    pub fn with_problems(self, mut hosts: Vec<HostView>) -> Vec<HostView> {
+        hosts::add_problems(self.cx, &mut hosts, &self.problems());
+        hosts
     }
 
     /// Records the outcome of a test that began at `started`, unless a later one has finished first.

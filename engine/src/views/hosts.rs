@@ -80,6 +80,27 @@ pub(crate) fn list_hosts(cx: &Context) -> Vec<HostView> {
     host_views(cx, &cx.records.unwatched_endpoints())
 }
 
+/// Adds each of this daemon's `problems` to the host that it names, or else to this host.
+pub(crate) fn add_problems(cx: &Context, hosts: &mut [HostView], problems: &[Finding]) {
+    for finding in problems {
+        let is_about_host = matches!(finding.object, Subject::Host | Subject::Member);
+        let named = hosts.iter().position(|host| is_about_host && host.name == finding.name);
+        if let Some(index) = named.or_else(|| hosts.iter().position(|host| host.this))
+            && !hosts[index].problems.contains(&finding.code)
+        {
+            hosts[index].problems.push(finding.code);
+        }
+    }
+
+    // Liveness comes from the store, so without it, "alive" is only the last thing that this host has heard.
+    if let Some(outage) = cx.records.outage() {
+        let code = outage.finding(&cx.config.store_name, "").code;
+        for host in hosts.iter_mut().filter(|host| host.problems.is_empty()) {
+            host.problems.push(code);
+        }
+    }
+}
+
 /// Returns the hosts that have endpoints in the store.
 pub(crate) fn hosts_with_endpoints(cx: &Context) -> Result<BTreeSet<HostId>, Error> {
     Ok(access::stored_endpoints(&*cx.store)?.into_iter().map(|endpoint| endpoint.host).collect())
@@ -108,6 +129,7 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
             name: host.name,
             this: true,
             status: HostStatus::Alive,
+            problems: Vec::new(),
             vtep: cx.this_host.vtep(),
             gossip: host.gossip,
             underlay_mtu: Some(host.underlay_mtu),
@@ -134,6 +156,7 @@ fn host_view(cx: &Context, registry: &Registry, state: &HostState, endpoints: us
         name: host.name.clone(),
         this: host.id == cx.this_host.id,
         status,
+        problems: Vec::new(),
         vtep: Some(host.vtep),
         gossip: host.gossip,
         underlay_mtu: Some(host.underlay_mtu),

@@ -11,6 +11,7 @@ export interface Report {
   verdict: "reachable" | "unreliable" | "unreachable" | "inconclusive";
   summary: string;
   cause: string | null;
+  known: { code: string; object: string; name: string; problem: string; hint?: string | null }[];
   fix: string | null;
   partial: boolean;
   uninspected: string[];

@@ -10,6 +10,7 @@ export interface Topology {
   endpoints: Endpoint[];
   /** The LAN containers of a standalone host, including the stopped ones. */
   services: Service[];
+  warnings: Finding[];
   events: HostEvent[];
 }
 

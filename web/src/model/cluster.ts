@@ -67,6 +67,8 @@ export interface Cluster {
   endpoints: EndpointItem[];
   byId: Map<string, Item>;
   problems: Problem[];
+  /** What does not work but raises no alarm, such as an unhealthy container. */
+  warnings: Problem[];
 }
 
 /** Returns whether the host's own view is missing from the topology. */
@@ -168,8 +170,25 @@ export function joinTopology(topology: Topology, previous?: Cluster | null): Clu
     ...topology.store.findings.map((finding) => ({ finding, item: null })),
     ...[...byId.values()].flatMap((item) => item.findings.map((finding) => ({ finding, item }))),
   ];
-  return { topology, hosts, networks, endpoints, byId, problems };
+  const warnings: Problem[] = [];
+  for (const finding of topology.warnings) {
+    const subjects = subjectsOf(finding, hosts);
+    for (const item of subjects) if (item.health === "ok") item.health = "warning";
+    warnings.push({ finding, item: subjects[0] ?? null });
+  }
+  return { topology, hosts, networks, endpoints, byId, problems, warnings };
 }
+
+/** Returns the endpoints of the container that a warning names, or else the hosts that report it. */
+function subjectsOf({ object, name, reported_by }: Finding, hosts: HostItem[]): Item[] {
+  const reporters = hosts.filter(({ id }) => reported_by.includes(id));
+  const named = reporters.flatMap((host) => host.endpoints).filter(({ data }) => data.name === name);
+  return ["container", "endpoint"].includes(object) && named.length > 0 ? named : reporters;
+}
+
+/** Counts containers, which have one endpoint on each of their networks. */
+export const countContainers = (endpoints: EndpointItem[]) =>
+  new Set(endpoints.map(({ data }) => `${data.host}/${data.runtime}/${data.name}`)).size;
 
 /** Finds an object by its slug or by a prefix of its ID. */
 export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): Item | undefined {

@@ -44,6 +44,7 @@ export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
         </div>
       )}
       <Problems problems={item.findings.map((finding) => ({ finding, item }))} />
+      <Problems title="Warnings" problems={cluster.warnings.filter((warning) => warning.item === item)} />
       {item.health === "unknown" && (
         <p className="section muted">This container's host is not responding, so this is its last known state.</p>
       )}

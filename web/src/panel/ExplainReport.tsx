@@ -130,6 +130,11 @@ export function ExplainReport({ report }: { report: Report }) {
         <p>
           <Message text={report.summary} />
         </p>
+        {report.known.map(({ object, name, problem, hint }, index) => (
+          <p key={index}>
+            <strong>Known:</strong> <Message text={`${object} ${name}: ${problem}${hint ? `; ${hint}` : ""}`} />
+          </p>
+        ))}
         {report.uninspected.map((reason) => (
           <p key={reason} className="muted">
             <strong>Not inspected:</strong> {reason}

@@ -1,6 +1,6 @@
 /** The side panel while nothing is selected: the cluster's health, traffic and events. */
 
-import { type Cluster, type Health, isFailing, isSilent } from "../model/cluster";
+import { type Cluster, type Health, countContainers, isFailing, isSilent } from "../model/cluster";
 import { count, plural } from "../model/format";
 import { traffic, useLive } from "../state/live";
 import { HealthIcon } from "../ui/Health";
@@ -10,13 +10,14 @@ import { TrafficSection } from "./TrafficChart";
 const BUSIEST_ROWS = 5;
 
 /** Summarizes the cluster. It claims health only for what the page has a current report of. */
-export function useVerdict({ problems, hosts, topology }: Cluster): { health: Health; title: string } {
+export function useVerdict({ problems, warnings, hosts, topology }: Cluster): { health: Health; title: string } {
   if (useLive((live) => live.error)) return { health: "unknown", title: "Status unknown" };
   const health = hosts.some((host) => host.health === "down") ? "down" : "warning";
   if (problems.length > 0) return { health, title: plural(problems.length, "problem") };
   if (topology.store.state.state !== "reachable") return { health, title: "The store is unavailable" };
   const failing = topology.services.filter(isFailing).length;
   if (failing > 0) return { health, title: plural(failing, "failing service") };
+  if (warnings.length > 0) return { health, title: plural(warnings.length, "warning") };
   const isLimited = topology.redacted && hosts.length > 1;
   return { health: "ok", title: isLimited ? "No problems on this host" : "No problems found" };
 }
@@ -42,7 +43,7 @@ export function Overview({ cluster }: { cluster: Cluster }) {
   const totals = {
     Hosts: responding === hosts.length ? count(hosts.length) : `${responding} of ${hosts.length}`,
     Networks: count(networks.length),
-    Containers: count(endpoints.length),
+    Containers: count(countContainers(endpoints)),
   };
   return (
     <>
@@ -66,6 +67,7 @@ export function Overview({ cluster }: { cluster: Cluster }) {
         ))}
       </dl>
       <Problems problems={cluster.problems} linked />
+      <Problems title="Warnings" problems={cluster.warnings} linked />
       {endpoints.length > 0 && <TrafficSection cluster={cluster} />}
       <Busiest cluster={cluster} />
       <Events cluster={cluster} />

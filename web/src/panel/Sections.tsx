@@ -3,7 +3,7 @@
 import { X } from "lucide-react";
 import type { ReactNode } from "react";
 import type { HostEvent } from "../api/topology";
-import { type Cluster, type EndpointItem, type Problem, healthLabel } from "../model/cluster";
+import { type Cluster, type EndpointItem, type Problem, countContainers, healthLabel } from "../model/cluster";
 import { describeEvent } from "../model/events";
 import { count, dateTime, recentTime } from "../model/format";
 import { navigate } from "../state/route";
@@ -58,11 +58,19 @@ export function Facts({ title = "Details", facts }: { title?: string; facts: Rec
 }
 
 /** Lists problems with their fixes. With `linked`, each one starts with the object that it affects. */
-export function Problems({ problems, linked = false }: { problems: Problem[]; linked?: boolean }) {
+export function Problems({
+  title = "Problems",
+  problems,
+  linked = false,
+}: {
+  title?: string;
+  problems: Problem[];
+  linked?: boolean;
+}) {
   const [shown, more] = usePaged(problems, 4);
   if (problems.length === 0) return null;
   return (
-    <Section title="Problems" total={problems.length}>
+    <Section title={title} total={problems.length}>
       <ul className="problems">
         {shown.map(({ finding, item }, index) => (
           <li key={index}>
@@ -99,7 +107,7 @@ export function EndpointList({ title, endpoints, details, counted }: EndpointLis
   const [shown, more] = usePaged(endpoints, 8);
   if (endpoints.length === 0) return null;
   return (
-    <Section title={title} total={counted ? endpoints.length : undefined}>
+    <Section title={title} total={counted ? countContainers(endpoints) : undefined}>
       {shown.map((endpoint) => (
         <ItemLink key={endpoint.id} item={endpoint} className="row">
           <HealthDot health={endpoint.health} />

@@ -2,7 +2,7 @@
 
 import { Box, Network, Server, Waypoints } from "lucide-react";
 import type { ReactNode } from "react";
-import { type Item, networkSummary } from "../model/cluster";
+import { type Item, countContainers, networkSummary } from "../model/cluster";
 import { plural } from "../model/format";
 import { selecting, useHref } from "../state/route";
 import { classes, networkColor } from "./classes";
@@ -31,7 +31,7 @@ export function ItemLink({ item, className, children }: { item: Item; className?
 export function describeItem(item: Item): string {
   switch (item.kind) {
     case "host":
-      return [item.data.address, plural(item.endpoints.length, "container")].filter(Boolean).join(" · ");
+      return [item.data.address, plural(countContainers(item.endpoints), "container")].filter(Boolean).join(" · ");
     case "network":
       return [networkSummary(item), ...item.data.subnets.slice(0, 1).map((subnet) => subnet.prefix)].join(" · ");
     case "endpoint":

@@ -4,7 +4,7 @@ import { Search, SearchX } from "lucide-react";
 import { useDeferredValue, useMemo, useState } from "react";
 import { parseAddress } from "../model/addresses";
 import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
-import { healthLabel, networkSummary } from "../model/cluster";
+import { countContainers, healthLabel, networkSummary } from "../model/cluster";
 import { policyLabel } from "../model/features";
 import { count } from "../model/format";
 import { search } from "../model/search";
@@ -45,8 +45,8 @@ const STATUS: Column<Item> = {
 };
 const SIZE: Column<HostItem | NetworkItem> = {
   title: "Containers",
-  cell: (item) => count(item.endpoints.length),
-  order: (item) => item.endpoints.length,
+  cell: (item) => count(countContainers(item.endpoints)),
+  order: (item) => countContainers(item.endpoints),
   className: "numeric optional",
 };
 const RATES = [rate("Received", "rx"), rate("Sent", "tx")];

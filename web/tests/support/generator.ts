@@ -84,7 +84,16 @@ export function generateTopology(hostCount: number, endpointCount: number): Topo
   const networks = NETWORKS.slice(0, endpointCount > 100 ? 4 : 3).map(network);
   const store = { name: "etcd://10.0.0.11:2379", state: { state: "reachable" as const, since: 0 }, findings: [] };
   const flags = { clustered: true, redacted: false, partial: false };
-  const topology: Topology = { ...flags, store, hosts, networks, endpoints: [], services: [], events: [] };
+  const topology: Topology = {
+    ...flags,
+    store,
+    hosts,
+    networks,
+    endpoints: [],
+    services: [],
+    warnings: [],
+    events: [],
+  };
   for (let index = 0; index < endpointCount; index++) {
     const name = `${SERVICES[index % SERVICES.length]}-${Math.floor(index / SERVICES.length) + 1}`;
     const choice = parseInt(idOf(name).slice(-2), 16) % (networks.length + 1);
@@ -181,5 +190,5 @@ export function generateReport(topology: Topology, from: string, to: string): Re
   ];
   const fix = "delete the rule: `iptables -D INPUT -p udp --dport 4789 -j DROP`";
   const result = { verdict: "unreachable", cause: "firewall_drop", protocol: "tcp", port: 80, partial: false } as const;
-  return { ...result, summary, fix, uninspected: [], source, destination, addresses: [], steps };
+  return { ...result, summary, known: [], fix, uninspected: [], source, destination, addresses: [], steps };
 }

@@ -50,7 +50,7 @@ pub(super) fn unreachable(host: &Host, error: &io::Error) -> Error {
         return Error::new(ErrorCode::ClusterUnreachable, message);
     }
 
-    let hint = format!("check that Trunkline is running there and that TCP port {CLUSTER_PORT} is open");
+    let hint = format!("check that Trunkline is running there and that {}", crate::connection_requirements());
     let address = SocketAddr::new(host.vtep, CLUSTER_PORT);
     Error::new(
         ErrorCode::ClusterUnreachable,

@@ -13,6 +13,7 @@ mod host;
 pub(crate) mod host_access;
 mod interface;
 mod neighbor;
+mod peering;
 mod published;
 mod routed;
 mod routing;
@@ -71,7 +72,7 @@ impl Leg<'_> {
         if let Some(step) = host_access::return_path_bypassed(self) {
             return Loss::AfterTrail(step.with_direction(self.direction));
         }
-        if !arrived && let Some(step) = self.wrong_route() {
+        if !arrived && let Some(step) = routed::misdirected(self).or_else(|| self.wrong_route()) {
             return Loss::AfterTrail(step.with_direction(self.direction));
         }
 
@@ -87,6 +88,7 @@ impl Leg<'_> {
         let step = found.unwrap_or_else(|| self.last_seen());
         let step = asymmetry::instead_of(self, step);
         let step = forwarding::mention_interception(self, step);
+        let step = peering::instead_of(self, step);
         let step = containers::instead_of(self, step);
         let step = host::instead_of(self, step).notes(forwarding::context(self));
         // Examining the destination can show that it is the reply that fails.

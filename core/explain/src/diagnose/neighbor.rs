@@ -10,7 +10,7 @@ use crate::inventory::Site;
 use crate::observation::{Class, Route, Space, Traced};
 use crate::query::{Action, Outcome};
 use crate::trail::{self, Handoff};
-use crate::{Cause, Step, StepKind, narrate, step};
+use crate::{Cause, Step, StepKind, known, narrate, step};
 
 /// Returns the routing decisions on the trail that used a neighbor's MAC address, the latest first.
 fn handoffs<'a>(leg: &Leg<'a>) -> impl Iterator<Item = (usize, Handoff<'a>)> {
@@ -220,7 +220,7 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         Some(_) => {
             step.defer_to_check("Run `trunkline check` on that host, which may not have learned of the container")
         }
-        None => step.with_fix("No container has this address. List the addresses in use with `trunkline endpoint ls`"),
+        None => known::no_such_container(cx, step, "No container has this address"),
     })
 }
 

@@ -7,7 +7,7 @@ use plan::routed::Uplink;
 
 use super::{Leg, control, interface, neighbor, switch};
 use crate::capture::Interface;
-use crate::inventory::PathEnd;
+use crate::inventory::{PathEnd, Site};
 use crate::observation::Route;
 use crate::query::{Action, Answer};
 use crate::trail::Handoff;
@@ -71,6 +71,34 @@ pub(super) fn lost(leg: &Leg<'_>) -> Option<Step> {
 
     let receiver = Routed::find(leg, leg.to, destination, last.seen.source.ip())?;
     unusable_parent(leg, leg.to, &receiver)
+}
+
+/// Reports a packet for a container that the router has sent to another interface of the host than the parent. Only the
+/// parent hands packets to ipvlan, so opening the firewall that then drops it would not help.
+pub(super) fn misdirected(leg: &Leg<'_>) -> Option<Step> {
+    let host = Site::host(&leg.to.site.as_ref()?.host);
+    let arrivals: Vec<_> = leg.trail.iter().filter(|hop| !hop.seen.outgoing && *hop.at.site == host).collect();
+    let last = arrivals.last()?;
+    if leg.origin.is_some_and(|origin| origin.host == host.host) || last.at.link.addresses.is_empty() {
+        return None;
+    }
+    let routed = Routed::find(leg, leg.to, last.seen.destination.ip(), last.seen.source.ip())?;
+    if arrivals.iter().any(|hop| hop.at.is(routed.parent)) {
+        return None;
+    }
+    if let Some(step) = unusable_parent(leg, leg.to, &routed) {
+        return Some(step);
+    }
+
+    let summary = format!(
+        "The {} arrives on {}, but {} receives packets only through {}",
+        leg.packet(),
+        leg.cx.name_of(last.at),
+        leg.to.name,
+        routed.parent.link.name
+    );
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, leg.cx.place_of(last.at), summary);
+    Some(step.with_fix(format!("Give the router {}", routed.uplink.return_route(routed.address))))
 }
 
 /// Reports a parent on which the host cannot route between the container of `end` and its peer.

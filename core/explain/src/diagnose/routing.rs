@@ -278,7 +278,11 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         };
         let summary = format!("IP forwarding is disabled on {}", cx.name_of(at));
         let step = Step::failed(StepKind::Route, Cause::ForwardingDisabled, cx.place_of(at), summary);
-        return Some(step.note(format!("{key} is 0")).with_fix(cx.run_at(at, &format!("sysctl -w {key}=1"))));
+        // The reply arrives on another interface, which must forward too. Linux copies the global setting to the
+        // interfaces only when it changes, so this one's is needed as well.
+        let global = if destination.is_ipv4() { "net.ipv4.ip_forward=1 " } else { "" };
+        let command = format!("sysctl -w {global}{key}=1");
+        return Some(step.note(format!("{key} is 0")).with_fix(cx.run_at(at, &command)));
     }
 
     let flow = Flow { destination, ..trail::flow_of(leg.capture, hop.seen, hop.seen) };

@@ -9,7 +9,7 @@ use crate::capture::Hop;
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Space, Traced, Tunnel};
 use crate::query::Action;
-use crate::{Cause, Place, Protocol, Step, StepKind};
+use crate::{Cause, Place, Protocol, Step, StepKind, known};
 
 const REPAIR: &str =
     "The daemon normally repairs this within seconds. If it does not, run `trunkline check` on that host";
@@ -33,7 +33,12 @@ pub(super) fn encapsulate(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let own = own.filter(|entry| entry.mac == Some(mac) || !has_multicast);
     let Some(remote) = own.max_by_key(|entry| entry.mac == Some(mac)).and_then(|entry| entry.address) else {
         let summary = format!("{} has no forwarding entry for {mac}", cx.name_of(at));
-        return Some(Step::failed(StepKind::Fdb, Cause::FdbMissing, cx.place_of(at), summary).defer_to_check(REPAIR));
+        let step = Step::failed(StepKind::Fdb, Cause::FdbMissing, cx.place_of(at), summary);
+        // The sender can remember the MAC address of a container that is gone, and then there is nothing to repair.
+        if cx.inventory.with_mac(mac).next().is_none() {
+            return Some(known::no_such_container(cx, step, "The container that had this address has left"));
+        }
+        return Some(step.defer_to_check(REPAIR));
     };
 
     let (space, _) = at.link.lower.clone()?;

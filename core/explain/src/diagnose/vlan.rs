@@ -61,11 +61,29 @@ fn examine(leg: &Leg<'_>, member: Interface<'_>, vlan: Interface<'_>, handoff: &
 
     targets.retain(|target| *target == next_hop || neighbors.contains(target) || is_in_subnet(member, *target));
     let summary = format!("No answer from {} in VLAN {id} on {}", step::list(targets), cx.name_of(trunk));
-    let fix = format!(
-        "Check that {next_hop} is the right address, and is running. If so, check the VLAN ID, and allow VLAN {id} as \
-         a tagged VLAN on the switch port"
-    );
+    let fix = advice(trunk, id, next_hop);
     Some(Step::failed(StepKind::Vlan, Cause::VlanBlocked, cx.place_of(vlan), summary).notes(untagged).with_fix(fix))
+}
+
+/// Returns what to do if nothing answers in VLAN `id` on `trunk`.
+fn advice(trunk: Interface<'_>, id: u16, next_hop: IpAddr) -> String {
+    let name = &trunk.link.name;
+    // Tagging the port's native VLAN on the switch would disconnect the host.
+    if is_in_subnet(trunk, next_hop) {
+        return format!(
+            "The host uses this subnet untagged, as the native VLAN of {name}. Recreate the network with -o \
+             parent={name}, or with the subnet of VLAN {id}"
+        );
+    }
+
+    let mut fix = format!("Check that {next_hop} is the right address, and is running. If so, check the VLAN ID");
+    if trunk.link.kind == "bridge" {
+        fix = format!(
+            "{fix}. If the host's bridge {name} filters VLANs, `bridge vlan show` must list {id} for its port to the \
+             switch. Check that"
+        );
+    }
+    format!("{fix}, and allow VLAN {id} as a tagged VLAN on the switch port, unless it is the port's native VLAN")
 }
 
 /// Reports a gateway that is not among the addresses that have `answered` in VLAN `id`.

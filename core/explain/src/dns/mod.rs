@@ -13,7 +13,7 @@ use model::dns::{LAN_IPV4, LAN_IPV6};
 use crate::context::RequestContext;
 use crate::inventory::{PathEnd, Site};
 use crate::query::{Action, Answer, DnsResponse, ResolverConfig};
-use crate::{Cause, Family, Step, StepKind, lan, step};
+use crate::{Cause, Family, Step, StepKind, known, lan, step};
 
 /// The address of Docker's embedded resolver in each container.
 const DOCKER_RESOLVER: IpAddr = model::dns::DOCKER_RESOLVER.ip();
@@ -215,7 +215,7 @@ impl<'a> Lookup<'a> {
             .filter(|endpoint| endpoint.exposed.is_none())
             .filter(|endpoint| endpoint.name == label || endpoint.aliases.iter().any(|alias| alias == label));
         let Some(endpoint) = named.max_by_key(|endpoint| self.source.is_on(&endpoint.network_id)) else {
-            return step.with_fix("Check the spelling of the name. `trunkline endpoint ls` lists the containers");
+            return known::no_such_container(self.cx, step, "Check the spelling of the name");
         };
 
         let network = &endpoint.network;

@@ -43,10 +43,9 @@ fn lan_of<'a>(cx: &RequestContext<'a>, found: &Found) -> Option<&'a NetworkView>
 /// Explains why a container that the runtime knows by a similar name does not have `name`.
 pub(super) fn of_container(cx: &RequestContext<'_>, name: &str, found: &Found, findings: &[Finding]) -> Step {
     let container = &found.container.name;
+    let network = lan_of(cx, found).map(|network| &network.name);
+    let pruned = findings.iter().find(|it| it.code == FindingCode::DockerNetworkMissing && Some(&it.name) == network);
     if let Some(step) = found.obstacle(cx) {
-        let network = lan_of(cx, found).map(|network| &network.name);
-        let pruned =
-            findings.iter().find(|it| it.code == FindingCode::DockerNetworkMissing && Some(&it.name) == network);
         return match pruned {
             Some(finding) => {
                 let summary = format!("{container} needs network {}", finding.name);
@@ -62,7 +61,7 @@ pub(super) fn of_container(cx: &RequestContext<'_>, name: &str, found: &Found, f
 
     let summary = format!("{container} is running, but has no address on the LAN");
     let is_own = |finding: &&Finding| finding.object == Subject::Endpoint && finding.name == *container;
-    if let Some(finding) = findings.iter().find(is_own) {
+    if let Some(finding) = findings.iter().filter(|finding| !finding.code.is_warning()).find(is_own).or(pruned) {
         return of_finding(cx, Cause::NotExposed, &summary, finding);
     }
 

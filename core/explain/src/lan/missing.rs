@@ -160,13 +160,21 @@ fn has_part(container: &str, label: &str) -> bool {
 fn removed(cx: &RequestContext<'_>, name: &str) -> Step {
     let existing = containers::on_host(cx, &cx.inventory.this, Selector::Name(name.to_owned()));
     if let Some(found) = existing.first() {
-        return of_container(cx, "before", found, &[]);
+        return of_container(cx, "before", found, &cx.observer.findings());
     }
 
     let place = cx.place(&cx.this_host());
     let step = Step::failed(StepKind::Process, Cause::ContainerStopped, place, format!("{name} is no longer running"));
     if let Some(fix) = start_docker(cx) {
         return step.note("Docker is not running").with_fix(fix);
+    }
+    let codes = [FindingCode::DockerNetworkMissing, FindingCode::DockerNetworkPruned];
+    if let Some(pruned) = cx.observer.findings().iter().find(|finding| codes.contains(&finding.code)) {
+        let network = &pruned.name;
+        return step.with_fix(format!(
+            "Restore Docker's network {network}, and then start the container again. Run `trunkline setup --name \
+             {network}`"
+        ));
     }
     step.with_fix("Start it again. In the folder of a Compose project, run `docker compose up -d`")
 }

@@ -112,7 +112,8 @@ fn simulate<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>, endpoint: &Endp
 /// Reports a known fault of an endpoint that cannot even receive a simulated request.
 fn broken(cx: &RequestContext<'_>, endpoint: &EndpointView) -> Option<Tested> {
     let findings = cx.observer.findings();
-    let finding = findings.iter().find(|it| it.object == Subject::Endpoint && it.name == endpoint.name)?;
+    let mut problems = findings.iter().filter(|finding| !finding.code.is_warning());
+    let finding = problems.find(|it| it.object == Subject::Endpoint && it.name == endpoint.name)?;
     let summary = format!("{} has no working interface on network {}", endpoint.name, endpoint.network);
     let step = missing::of_finding(cx, Cause::InterfaceMissing, &summary, finding);
     (endpoint.host == cx.inventory.this).then(|| Tested { steps: vec![step], verified: false })

@@ -154,7 +154,7 @@ codes! {
             "Create a new one with `trunkline cluster token`.";
         ClusterUnreachable = "cluster_unreachable",
             "Another host of the cluster did not respond.",
-            "Check that its daemon is running, and that TCP ports 7947 to 7949 are open.";
+            "Check that its daemon is running, and that the cluster's TCP ports are open.";
         ClusterState = "cluster_state",
             "The command does not apply to this host's role, or to the current state of the cluster.",
             "Check `trunkline cluster status`, and follow the hint in the message.";

@@ -74,7 +74,7 @@ finding_codes! {
             "The host lacks an address or a default route on the parent of an ipvlan L3 network, which has no \
              containers yet or may not need a router.",
             "Add both to the host's network configuration, unless the containers talk only to each other.",
-            severity: Warning,
+            severity: Advice,
             caused_by: [PARENT];
         MacAddressFiltered = "mac_address_filtered",
             "The gateway responds to the host's MAC address, but not to the MAC addresses of containers.",
@@ -117,6 +117,13 @@ finding_codes! {
         DockerNetworkMissing = "docker_network_missing",
             "Docker no longer has the network from `trunkline setup`, usually because of `docker system prune`.",
             "Run `trunkline setup` again, or remove the network with `trunkline network rm`.";
+        DockerNetworkPruned = "docker_network_pruned",
+            "Docker no longer has the network from `trunkline setup`, but only exposed services use it, and they work.",
+            "Run `trunkline setup` again before you start a container on that network.",
+            severity: Advice;
+        MigrationUnfinished = "migration_unfinished",
+            "`trunkline network migrate` was interrupted, so containers may be running without their network.",
+            "Run the same command again.";
         UnknownDockerNetwork = "unknown_docker_network",
             "Docker has a network with a Trunkline driver that is not in the store, so its containers cannot start.",
             "Remove the Docker network and its containers, and create them again.";
@@ -125,14 +132,14 @@ finding_codes! {
         PoolExhausted = "pool_exhausted",
             "The network has no free IP addresses.",
             "Remove unused containers and exposed addresses, or widen the range with `trunkline network update \
-             --ip-range`.";
+             --ip-range`. A larger subnet takes a new network.";
         AddressConflict = "address_conflict",
             "Another device or the host itself uses a container's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
         AddressNotPinned = "address_not_pinned",
             "Docker does not identify a container, so it can swap addresses with one that starts with it.",
             "Add the line from the hint, or use Docker 29 or later with Trunkline's IPAM driver.",
-            severity: Warning;
+            severity: Advice;
         AddressRangeOccupied = "address_range_occupied",
             "Other devices on the LAN respond for all free addresses of a network, or for more than a thousand.",
             "Move the range, or find the device that forges the replies. `-o probe=false` ignores them.";
@@ -278,7 +285,7 @@ finding_codes! {
         PortFilterUnavailable = "port_filter_unavailable",
             "The daemon cannot load BPF, so containers on overlays can use each other's IP addresses.",
             "Run only containers that you trust on this host, or move them to a physical or virtual machine.",
-            severity: Warning;
+            severity: Advice;
         PolicyNotEnforced = "policy_not_enforced",
             "The filters that enforce network policies are missing, were modified or could not be installed.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.",
@@ -293,15 +300,15 @@ finding_codes! {
         PolicySelectorUnmatched = "policy_selector_unmatched",
             "A network policy names a missing network, or has a selector that matches no running container.",
             "Compare it with the names and labels in `trunkline endpoint ls --format json`.",
-            severity: Warning;
+            severity: Advice;
         PolicyUnguarded = "policy_unguarded",
             "A policy limits the egress of a macvlan or ipvlan container that has no guard, and so can bypass it.",
             "If you do not trust the container, move it to an overlay or to a macvlan network with `-o guard=true`.",
-            severity: Warning;
+            severity: Advice;
         PolicyAllowsExposed = "policy_allows_exposed",
             "An egress rule allows the address of an exposed service, although the policies close its old URL.",
             "Leave the LAN's subnet out of the rule, as the peer `internet` does, or allow the old URL too.",
-            severity: Warning;
+            severity: Advice;
         InterfaceUnprotected = "interface_unprotected",
             "A container that a policy isolates on all networks has an interface that Trunkline does not manage.",
             "Disconnect the container from that interface's network, or limit the policy with `spec.networks`.";
@@ -314,11 +321,11 @@ finding_codes! {
         OverlayNotEncrypted = "overlay_not_encrypted",
             "The cluster encrypts new overlays, but this one is older, or a hostile host created it.",
             "Recreate the network. To keep it unencrypted without this warning, add `-o encrypted=false`.",
-            severity: Warning;
+            severity: Advice;
         WireguardUserspace = "wireguard_userspace",
             "Encrypted overlays use wireguard-go, which is much slower than the kernel's WireGuard.",
             "Install the WireGuard kernel module and reboot. For an LXC container, load the module on its host.",
-            severity: Warning;
+            severity: Advice;
         WireguardKeyMissing = "wireguard_key_missing",
             "A host's current public key is not in the store, so it cannot exchange encrypted traffic.",
             "Check that the daemon on that host is running and can reach the store.";
@@ -364,7 +371,7 @@ finding_codes! {
         GossipUnavailable = "gossip_unavailable",
             "Serf is missing, cannot run or reaches no host, so there are no gossip events. Networks still work.",
             "Install Serf, free and open its port (the `bind` setting), and use one keyring. The daemon keeps trying.",
-            severity: Warning;
+            severity: Advice;
         HostRemoved = "host_removed",
             "This host was removed from the cluster, which may have given its containers' IP addresses to others.",
             "Remove the containers that were moved, run `trunkline cluster leave`, and join with a new token.";
@@ -384,7 +391,7 @@ finding_codes! {
             "Several running hosts advertise the same IP address, so overlay traffic cannot reach all of them.",
             "Set `advertise` on each host to an interface with a unique address, and restart its daemon.";
         StoreMemberDown = "store_member_down",
-            "The etcd of a voter or learner is down, so the managed store survives fewer failures.",
+            "The etcd of a voter or learner is down or cut off, so the managed store survives fewer failures.",
             "Follow the hint in the message.",
             caused_by: [ISOLATION];
         StoreMemberDamaged = "store_member_damaged",
@@ -458,22 +465,22 @@ finding_codes! {
         SubnetMismatch = "subnet_mismatch",
             "The network's subnet differs from that of its parent interface.",
             "Recreate the network with the LAN's subnet, unless the LAN really has two.",
-            severity: Warning;
+            severity: Advice;
         RangeOverlapsLan = "range_overlaps_lan",
             "A DHCP server on the LAN may lease the network's addresses to other devices.",
             "Choose a range outside the DHCP pool with `trunkline network update --ip-range`, or use DHCP.",
-            severity: Warning;
+            severity: Advice;
         PublishedPortsIgnored = "published_ports_ignored",
             "A macvlan or ipvlan container's published port is not available on the host, or not at all.",
             "Connect to the container's own address. For a port on the host, give a bridge network the default route.",
-            severity: Warning;
+            severity: Advice;
         InvalidLabel = "invalid_label",
             "A container's `trunkline.port`, `trunkline.scheme` or `trunkline.name` label has an invalid value.",
             "Correct the label, and recreate the container.";
         HostAccessShadowed = "host_access_shadowed",
             "The host reaches a container through a macvlan interface of your own instead of `host_access`.",
             "Run the command in the hint, and remove that interface from the host's configuration.",
-            severity: Warning;
+            severity: Advice;
         MdnsNameConflict = "mdns_name_conflict",
             "The host, a device or another service answers for a container's `.local` name.",
             "Give the container another hostname or alias. It gets the name as soon as that is free.",
@@ -481,7 +488,7 @@ finding_codes! {
         OptionIgnored = "option_ignored",
             "One of the network's options has no effect.",
             "Remove the option from the network's definition.",
-            severity: Warning;
+            severity: Advice;
         ExportedRouteWithdrawn = "exported_route_withdrawn",
             "A container on a network with `export_routes` is not ready, so other machines cannot reach it \
              or reply to it.",
@@ -510,7 +517,7 @@ finding_codes! {
             caused_by: [ISOLATION, HOST_DOWN];
         PathMtuTooSmall = "path_mtu_too_small",
             "Full-size packets do not reach the other host.",
-            "Raise the MTU between the hosts, or lower the overlays' with `trunkline network update -o mtu=BYTES`.",
+            "Raise the MTU between the hosts, or lower that of their interfaces and of the overlays.",
             caused_by: [ISOLATION, HOST_DOWN];
         VxlanTransferFailed = "vxlan_transfer_failed",
             "VXLAN packets reach the other host, but a TCP transfer over VXLAN fails.",
@@ -518,7 +525,7 @@ finding_codes! {
             caused_by: [ISOLATION, HOST_DOWN];
         PeerQueryFailed = "peer_query_failed",
             "Another host's daemon does not respond to queries, so the path to it cannot be tested.",
-            "Check that its daemon is running, and that TCP port 7947 is open on that host.",
+            "Check that its daemon is running, and that the cluster's TCP ports are open on that host.",
             caused_by: [ISOLATION, HOST_DOWN];
     }
 }

@@ -107,7 +107,10 @@ pub use finding::FindingCode;
 /// How certain and how serious a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// A risk that does not affect traffic yet. Only `check` shows it.
+    /// A remark about the configuration, which may be permanent on a healthy host. Only `check` shows it.
+    Advice,
+    /// Something does not work or is about to fail, but that may be intended or lie outside Trunkline. It raises no
+    /// alarm, but no view may claim that all is well.
     Warning,
     /// A probe keeps failing, but that may be intended.
     Inconclusive,
@@ -116,9 +119,14 @@ pub enum Severity {
 }
 
 impl FindingCode {
-    /// Returns whether the code describes only a risk.
+    /// Returns whether `check` prints the code as a warning, which does not affect its exit status.
     pub const fn is_warning(self) -> bool {
-        matches!(self.severity(), Severity::Warning)
+        matches!(self.severity(), Severity::Advice | Severity::Warning)
+    }
+
+    /// Returns whether the code is compatible with calling the host healthy.
+    pub const fn is_advice(self) -> bool {
+        matches!(self.severity(), Severity::Advice)
     }
 
     /// Returns whether the code describes a proven problem.

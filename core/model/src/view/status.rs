@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::check::{Finding, Health};
-use crate::{HostId, Timestamp};
+use crate::{FindingCode, HostId, Timestamp};
 
 /// Version information for the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,6 +167,9 @@ pub struct HostView {
     pub this: bool,
     /// Liveness of the host.
     pub status: HostState,
+    /// The problems of the host that the serving daemon knows. Only the list of hosts has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<FindingCode>,
     /// VXLAN tunnel endpoint (VTEP) address.
     pub vtep: Option<IpAddr>,
     /// IP address and port used for gossip, if the store is an external one.

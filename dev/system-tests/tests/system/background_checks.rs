@@ -74,6 +74,10 @@ fn blocked_vxlan_is_reported_on_both_hosts_and_shown_once() {
         assert!(table.contains("from h0 (192.168.56.11) do not reach h1"), "{table}");
         assert!(table.contains("port 4789"), "{table}");
     }
+    for view in ["host ls", "cluster status"] {
+        let table = cli(h0, view);
+        assert_eq!(table.matches("alive (vxlan_blocked)").count(), 1, "{table}");
+    }
     let status = cli(h2, "status");
     assert_eq!(status.matches("[vxlan_blocked]").count(), 1, "{status}");
     assert!(status.lines().all(|line| line.chars().count() <= 80), "{status}");

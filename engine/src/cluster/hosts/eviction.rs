@@ -106,6 +106,7 @@ fn find_owner(cx: &Context, reference: &str) -> Result<Option<HostView>, Error> 
         this: id == cx.this_host.id,
         id,
         status: HostState::Unknown,
+        problems: Vec::new(),
         vtep: None,
         gossip: None,
         underlay_mtu: None,

@@ -1,8 +1,8 @@
 //! `trunkline host ls` and `trunkline host rm`.
 
 use api::call;
-use model::Timestamp;
 use model::view::{HostState, HostView};
+use model::{FindingCode, Timestamp};
 
 use crate::commands::cluster;
 use crate::commands::cluster::RemoveArgs;
@@ -19,7 +19,7 @@ pub(crate) enum Command {
     /// An asterisk marks this host. The status is `alive` if the host's daemon is connected to the store, `unknown` if
     /// it is not, and `failed` if the host itself has also stopped responding. It is `stopped` after a clean shutdown,
     /// unless the host ran containers on a network that this host uses. A container counts once for each of its
-    /// networks.
+    /// networks. The codes of any known problems follow `alive`, and `trunkline status` describes them.
     #[command(visible_alias = "list")]
     Ls(Listing),
     /// Another name for `trunkline cluster remove`
@@ -48,7 +48,7 @@ impl Row for HostView {
         vec![
             if self.this { format!("{} *", self.name) } else { self.name.clone() },
             self.id.short().into(),
-            state_name(self.status).into(),
+            describe_state(self.status, &self.problems),
             self.vtep.map(|vtep| vtep.to_string()).unwrap_or_default(),
             self.endpoints.to_string(),
             self.version.clone(),
@@ -60,7 +60,17 @@ impl Row for HostView {
     }
 }
 
-pub(crate) fn state_name(state: HostState) -> &'static str {
+/// Describes a host for a table. It is plainly `alive` only if it has no known `problems`.
+pub(crate) fn describe_state(state: HostState, problems: &[FindingCode]) -> String {
+    let name = state_name(state);
+    match problems {
+        [only] if state == HostState::Alive => format!("{name} ({only})"),
+        [first, others @ ..] if state == HostState::Alive => format!("{name} ({first} and {} more)", others.len()),
+        _ => name.into(),
+    }
+}
+
+fn state_name(state: HostState) -> &'static str {
     match state {
         HostState::Alive => "alive",
         HostState::Unknown => "unknown",

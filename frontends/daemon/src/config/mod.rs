@@ -184,6 +184,12 @@ pub(crate) fn setting(name: &str, place: &str, reason: String) -> Error {
 }
 
 impl Config {
+    /// Returns the directory in which `network migrate` keeps `NETWORK.json` for each unfinished migration. The command
+    /// locks the directory while it runs.
+    pub fn migrations_dir(&self) -> PathBuf {
+        self.state_dir.join("migrations")
+    }
+
     /// Loads and validates the configuration. `socket` is the global `--socket` flag, and `environment` looks up an
     /// environment variable.
     ///

@@ -157,6 +157,7 @@ impl Redact for HostView {
             name: self.name,
             this: self.this,
             status: self.status,
+            problems: self.problems,
             vtep: None,
             gossip: None,
             underlay_mtu: None,

@@ -44,6 +44,7 @@ pub(crate) fn authorize(app: &App, caller: Extension<Caller>) -> Result<&Managed
 
 async fn status(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {
     let managed = authorize(&app, caller)?;
+    crate::diagnosis::doctor::audit_host_if_failing(&app);
     Ok(response::json(StatusCode::OK, &managed.cluster.status(&app.engine)))
 }
 

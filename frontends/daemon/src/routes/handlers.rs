@@ -123,7 +123,10 @@ pub(super) async fn peers(State(app): State<App>, path: Reference) -> ApiResult 
 }
 
 pub(super) async fn hosts(State(app): State<App>) -> ApiResult {
-    app.call(|engine| Ok(engine.hosts()))
+    app.call(|engine| {
+        crate::diagnosis::doctor::audit_host_if_failing(&app);
+        Ok(engine.hosts())
+    })
 }
 
 pub(super) async fn remove_host(

@@ -50,6 +50,8 @@ fn client_becomes_a_voter_and_a_reinstalled_voter_is_replaced() {
     let underlay = Underlay::new(3);
     let mut cluster = managed::standalone(&underlay, &[]);
     cluster.ok(0, "cluster init");
+    let own_token = format!("cluster join {}", cluster.ok(0, "cluster token -q"));
+    cluster.assert_fails(0, &own_token, &["run this command on the host that you want to add"]);
     managed::join(&cluster, 1);
     assert!(!cluster.cli(0, "check").stdout.contains("store_not_redundant"));
     invite(&cluster, 0, "trunkline cluster token --client-only", 2);

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod clients;
+mod cut_off;
 mod firewall;
 mod instructions;
 mod joining;

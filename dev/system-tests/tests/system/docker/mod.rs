@@ -3,6 +3,7 @@
 mod bad_disk;
 mod bridges;
 mod choices;
+mod evidence;
 mod health;
 mod host_access;
 mod identity;

@@ -30,6 +30,7 @@ const FAULTS: [(&str, &str, Option<&str>); 13] = [
         Some("ip rule del pref 90; sysctl -w net.ipv4.conf.all.rp_filter=2"),
     ),
     ("sysctl -w net.ipv4.conf.eth0.forwarding=0", "forwarding_disabled", None),
+    ("sysctl -w net.ipv4.ip_forward=0", "forwarding_disabled", None),
     ("ip route add 172.16.0.0/12 dev vpn0 table 52", "wrong_route", None),
     ("ip route add 192.168.1.0/24 dev vpn0 table 52", "asymmetric_route", None),
     ("iptables -I DOCKER-USER -i eth0 -j DROP", "firewall_drop", None),

@@ -112,4 +112,14 @@ fn pruned_network_is_a_problem_only_while_a_stopped_container_needs_it() {
     until!(is_reported());
     node.docker("rm dns");
     until!(!is_reported());
+    let report = node.ok("check");
+    assert!(report.contains("[docker_network_pruned]"), "{report}");
+    assert!(report.contains("`trunkline setup --name lan`"), "{report}");
+    assert!(node.ok("status").starts_with("Health:      OK\n"));
+
+    node.docker("network create lan");
+    node.start_container("--network lan", "dns");
+    until!(is_reported());
+    let report = node.daemon.cli(["explain", "http://dns.local"]).unwrap().stdout;
+    assert!(report.contains("bridge"), "{report}");
 }

@@ -66,7 +66,11 @@ fn each_missing_step_of_an_l3_vlan_is_named() {
     until!(views::of_status(&fixture.daemon).contains("gateway_unreachable"));
     assert_diagnosis(&fixture, SERVER, "gateway_unreachable", "a route to 10.30.0.0/24 via 192.168.30.10");
 
-    router.add_route("10.30.0.0/24", "192.168.30.10").unwrap();
+    // The host's usual address is the wrong next hop, whatever then happens to the packet.
+    router.add_route("10.30.0.0/24", "192.168.1.10").unwrap();
+    assert_diagnosis(&fixture, SERVER, "gateway_unreachable", "a route to 10.30.0.0/24 via 192.168.30.10");
+
+    ip(&router, "route replace 10.30.0.0/24 via 192.168.30.10");
     fixture.ok(&format!("exec web ping -c 1 {SERVER}"));
     fixture.check();
 
@@ -129,4 +133,13 @@ fn switch_is_suspected_only_if_no_device_answers_in_the_vlan() {
     let report = fixture.cli(&format!("explain app {SERVER}")).stdout;
     assert_says(&report, "No answer from 192.168.40.1");
     assert_says(&report, "allow VLAN 40");
+}
+
+#[test]
+fn native_vlan_is_never_to_be_tagged_on_the_switch() {
+    let (_switch, host, _router) = trunk();
+    let fixture = TestHost::start(&host);
+    fixture.ok("network create -o parent=eth0.1 --subnet 192.168.1.0/24 --gateway 192.168.1.1 native");
+    fixture.ok("run -d --name web --net native sleep 3600");
+    assert_says(&fixture.cli("explain web 192.168.1.1").stdout, "Recreate the network with -o parent=eth0,");
 }

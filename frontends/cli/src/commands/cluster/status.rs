@@ -53,6 +53,9 @@ fn print_cluster(view: &ClusterView) -> Result<(), Error> {
     let table = output::table(&["NAME", "ID", "ADDRESS", "ROLE", "DAEMON", "STORE"], &rows)?;
     output::text(&format!("{}\n{table}\n", output::one_per_line(&lines)))?;
 
+    if view.quorum && view.hosts.iter().any(|host| !host.problems.is_empty()) {
+        output::line("Some hosts have problems, which `trunkline status` describes.")?;
+    }
     for host in &view.hosts {
         if let Some(note) = &host.note {
             output::line(&format!("{} is only a client: {}", host.name, output::one_line(note)))?;
@@ -83,7 +86,7 @@ fn row(host: &ClusterHost) -> Vec<String> {
         host.id.short().into(),
         host.address.map(|address| address.to_string()).unwrap_or_default(),
         host.role.to_string(),
-        host.status.map_or("-", host::state_name).into(),
+        host.status.map_or_else(|| "-".into(), |state| host::describe_state(state, &host.problems)),
         store_state(host).into(),
     ]
 }

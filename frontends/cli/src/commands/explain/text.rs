@@ -2,6 +2,7 @@
 
 use explain::{Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
 
+use crate::output;
 use crate::output::style;
 use crate::output::style::{Line, Tone};
 
@@ -20,6 +21,12 @@ pub(super) fn summary(report: &Report, width: usize) -> Vec<Line> {
     lines.extend(labeled("Path: ", &title, width));
     lines.extend(address_lines(report, width));
 
+    for finding in &report.known {
+        let object = output::object_name(finding.object.as_str());
+        let problem = format!("{object} {}: {} [{}]", finding.name, finding.problem, finding.code);
+        lines.extend(labeled("Known: ", &problem, width));
+        lines.extend(finding.hint.iter().flat_map(|hint| bullet(&format!("hint: {hint}"), LABEL_WIDTH, width)));
+    }
     if let Some(step) = deciding_step(report) {
         lines.extend(step_details(step, width));
     }

@@ -97,6 +97,7 @@ impl<'a> Builder<'a> {
         let mut node = Node::new(Kind::Host, &host.name);
         node.is_local = host.this;
         node.is_checked = host.this || (!self.topology.redacted && host.state == HostState::Alive);
+        node.has_warning = self.topology.warnings.iter().any(|warning| warning.reported_by.contains(&host.id));
         node.partial.clone_from(&host.unavailable);
 
         if let Some(address) = host.address {
@@ -211,6 +212,8 @@ impl<'a> Builder<'a> {
         node.details.extend(addresses.map(|address| address.pad(address_width)));
         if endpoint.stopped {
             node.detail(Tone::Dim, "stopped");
+        } else if endpoint.not_ready {
+            node.detail(Tone::Warning, "not ready");
         }
         features::add_names(&mut node, endpoint);
         if let Some(runtime) = endpoint.runtime {

@@ -11,6 +11,8 @@ use crate::output::style::{Line, Tone};
 
 /// Width of the labels, in columns.
 const LABEL_WIDTH: usize = 13;
+/// The most warnings that are described.
+const MAX_WARNINGS: usize = 4;
 
 /// A label, which is empty for a continuation, with its value.
 type Field = (&'static str, Tone, String);
@@ -37,6 +39,7 @@ pub(super) fn summary(
         }
     }
 
+    fields.extend(topology.map(warnings).unwrap_or_default());
     if verbose {
         fields.extend(details(status).into_iter().map(|(label, text)| (label, Tone::Plain, text)));
     }
@@ -68,12 +71,37 @@ fn health(status: &Status, topology: Option<&Topology>, problems: usize) -> Fiel
         (Tone::Bad, format!("the store is {}", status.store_state.name()))
     } else if let Some(trouble) = topology.and_then(|topology| super::services::trouble(&topology.services)) {
         (Tone::Warning, trouble)
+    } else if let Some(topology) = topology.filter(|topology| !topology.warnings.is_empty()) {
+        (Tone::Warning, output::count(topology.warnings.len(), "warning"))
     } else if partial.is_empty() {
         (Tone::Good, "OK".into())
     } else {
         (Tone::Warning, "no known problems".into())
     };
     ("Health:", tone, text + &partial)
+}
+
+fn warnings(topology: &Topology) -> Vec<Field> {
+    let mut fields = Vec::new();
+    for warning in topology.warnings.iter().take(MAX_WARNINGS) {
+        let mut subject = format!("{} {}", output::object_name(warning.object.as_str()), warning.name);
+        if topology.clustered
+            && let Some(host) = topology.hosts.iter().find(|host| warning.reported_by.contains(&host.id))
+        {
+            subject = format!("{subject} on {}", host.name);
+        }
+        let problem = if topology.redacted { warning.code.summary() } else { &warning.problem };
+        fields.push(("Warning:", Tone::Warning, format!("{subject}: {problem} [{}]", warning.code)));
+    }
+
+    if topology.warnings.len() > MAX_WARNINGS {
+        fields.push(("", Tone::Warning, format!("and {} more", topology.warnings.len() - MAX_WARNINGS)));
+    }
+    if !fields.is_empty() {
+        let place = if topology.clustered { " on that host" } else { "" };
+        fields.push(("", Tone::Dim, format!("hint: to test again and get advice, run `trunkline check`{place}")));
+    }
+    fields
 }
 
 fn details(status: &Status) -> Vec<(&'static str, String)> {

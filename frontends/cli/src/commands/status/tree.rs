@@ -42,6 +42,8 @@ pub(super) struct Node {
     pub(super) partial: Option<String>,
     /// Whether the absence of problems means that the node is healthy, rather than that it was not asked.
     pub(super) is_checked: bool,
+    /// Whether the summary lists a warning from this host.
+    pub(super) has_warning: bool,
     /// Whether the node is the host on which the command runs.
     pub(super) is_local: bool,
     pub(super) children: Vec<Node>,
@@ -56,6 +58,7 @@ impl Node {
             problems: Vec::new(),
             partial: None,
             is_checked: false,
+            has_warning: false,
             is_local: false,
             children: Vec::new(),
         }
@@ -91,6 +94,8 @@ impl Node {
             Line::new(Tone::Bad, "✗ ")
         } else if self.partial.is_some() {
             Line::new(Tone::Warning, "? ")
+        } else if self.has_warning {
+            Line::new(Tone::Warning, "! ")
         } else if self.is_checked {
             Line::new(Tone::Good, "✓ ")
         } else {

@@ -14,6 +14,7 @@ use policy::Direction;
 
 use crate::diagnosis::doctor::confirm::{Failure, Probe};
 use crate::diagnosis::doctor::context::RunContext;
+use crate::diagnosis::doctor::coverage::Outlet;
 use crate::diagnosis::doctor::sender::Sender;
 
 /// The most gateways and DNS servers that are remembered. Containers choose their own servers.
@@ -100,6 +101,13 @@ impl<'a> Container<'a> {
         let source = sender.name();
         let message = format!("{source} cannot reach {name} at {to}; hint: run `trunkline explain {source} {to}`");
         self.confirm(&Failure { probe, message, target: to, request: sender.request(to), retry: send })
+    }
+
+    /// Returns the `outcome` of a probe that leaves the host through the container's network, after recording it as
+    /// evidence about that network.
+    pub(super) fn through_network(&self, outlet: Outlet, outcome: Outcome) -> Outcome {
+        self.cx.coverage.lock().record_probe(&self.network.name, outlet, &outcome);
+        outcome
     }
 
     /// Returns whether the container's policies allow pings to or from `address`.

@@ -123,7 +123,7 @@ impl<'a> RunContext<'a> {
 
     /// Returns the containers of this host's runtimes, including stopped ones.
     pub(super) fn listing(&self) -> &Result<Vec<Listed>, Silence> {
-        self.listing.get_or_init(|| self.app.containers(!self.is_background()))
+        self.listing.get_or_init(|| self.app.containers(self.scope >= Scope::Check))
     }
 
     /// Returns what is known about the exposed services, if there are any.

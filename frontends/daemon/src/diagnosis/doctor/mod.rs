@@ -2,7 +2,7 @@
 //!
 //! `suite` has one file per test, and `schedule` decides when each runs. `context` has the state that one run shares.
 //! Those that probe from a `container` use a `sender`, and have `confirm` diagnose their failures. Those between hosts
-//! use `peer`.
+//! use `peer`. `coverage` reports what a check has not tested.
 
 mod confirm;
 mod container;
@@ -95,4 +95,16 @@ pub(crate) fn audit_host_if_due(app: &App) {
     if !is_recent || diagnosis.endpoint_count() <= CROWDED_HOST {
         audit_host(app);
     }
+}
+
+/// Repeats the audit if the board has problems, so that a list of hosts does not show one that has been fixed.
+pub(crate) fn audit_host_if_failing(app: &App) {
+    if !app.engine.diagnosis().problems().is_empty() {
+        audit_host_if_due(app);
+    }
+}
+
+/// Reviews the warnings of an earlier `check` without probing from any container, for a view that shows them.
+pub(crate) fn review_warnings(app: &App) {
+    schedule::review_warnings(&RunContext::new(app, Scope::Host));
 }

@@ -75,7 +75,8 @@ pub(super) fn vxlan_blocked(from: &Host, to: &Host, port: u16) -> Finding {
 pub(super) fn small_mtu(remote: &Host, size: u32, path_mtu: u32, overhead: u32, network: &str) -> Finding {
     let message = format!(
         "{size}-byte packets do not reach {} ({}), but {path_mtu}-byte packets do; hint: raise the MTU between the \
-         hosts, or run `trunkline network update -o mtu={} {network}`",
+         hosts, or set the interface of every host to the path's MTU, which connections to the store need too, and \
+         run `trunkline network update -o mtu={} {network}`",
         remote.name,
         remote.vtep,
         path_mtu.saturating_sub(overhead),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use engine::{Outcome, test_names};
 use model::view::{Finding, StoreState};
-use model::{FindingCode, Subject};
+use model::{FindingCode, Severity, Subject};
 use parking_lot::Mutex;
 
 use crate::app::App;
@@ -30,6 +30,8 @@ const MAX_CANDIDATES: usize = 64;
 const MAX_THREADS: usize = 32;
 /// The age at which the audit of a host with a failing test is repeated.
 const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
+/// The warnings of probes that normally end without the user's help, and so without another `check`.
+const TEMPORARY_WARNINGS: [FindingCode; 2] = [FindingCode::ContainerNotReady, FindingCode::PublicNamesUnresolved];
 
 /// Runs the tests of the run's scope. The stages start in order, and the tests of a stage at once.
 pub(super) fn run_now(cx: &RunContext<'_>) {
@@ -62,6 +64,22 @@ pub(super) fn run_now(cx: &RunContext<'_>) {
     // The host's audit reports an outage, but may have ended before a read revealed it.
     if cx.scope == Scope::Check && !had_outage && has_outage(cx) {
         super::audit_host(cx.app);
+    }
+}
+
+/// Repeats the audits beyond the run's scope that hold a warning, and drops the warnings of containers that are gone.
+pub(super) fn review_warnings(cx: &RunContext<'_>) {
+    let diagnosis = cx.diagnosis();
+    for test in suite::all().filter(|test| test.scope > cx.scope) {
+        let mut subjects = diagnosis.suspects(test.name);
+        subjects.push(String::new());
+        for subject in subjects {
+            let faults = diagnosis.faults_of(test.name, &subject);
+            let has_warning = faults.iter().any(|fault| fault.finding.code.severity() == Severity::Warning);
+            if has_warning && cx.endpoint(&subject).is_none() {
+                run(cx, test, &subject);
+            }
+        }
     }
 }
 
@@ -162,9 +180,10 @@ impl Work {
     fn due(app: &App, test: &Test, tick: u64) -> Option<Self> {
         let diagnosis = app.engine.diagnosis();
         let mut suspects = diagnosis.suspects(test.name);
-        // A warning can be permanent, so retesting it would keep an idle host busy. The next `check` does that.
+        // Most warnings can be permanent, so retesting them would keep an idle host busy. The next `check` does that.
         suspects.retain(|subject| {
-            diagnosis.faults_of(test.name, subject).first().is_none_or(|fault| !fault.finding.code.is_warning())
+            let code = diagnosis.faults_of(test.name, subject).first().map(|fault| fault.finding.code);
+            code.is_none_or(|code| !code.is_warning() || TEMPORARY_WARNINGS.contains(&code))
         });
         let is_due = |subject: &&String| {
             // A test starts a moment after its tick, so half a tick of slack keeps it from missing the next.

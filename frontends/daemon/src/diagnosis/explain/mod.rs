@@ -4,6 +4,7 @@ pub(crate) mod host;
 mod namespaces;
 mod runtimes;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use explain::query::{Action, Answer, Query};
+use explain::query::{Action, Answer, Membership, Query};
 use explain::{Error, Inventory, Observer, Report, Request};
 use expose::view::{ExposeReport, ExposeRequest};
 use model::update::NetworkUpdate;
@@ -42,7 +43,8 @@ pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<R
     let request: Request = extract::payload(payload)?;
     let busy = "too many paths are being explained; hint: try again in a few seconds";
     let _permit = REQUESTS.try_acquire().map_err(|_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, busy))?;
-    Ok(response::json(StatusCode::OK, &run(&app, &request, TIME_LIMIT)?))
+    let needs_audit = true;
+    Ok(response::json(StatusCode::OK, &explain_path(&app, &request, TIME_LIMIT, needs_audit)?))
 }
 
 /// Collects the records of the cluster that consists of `hosts`.
@@ -65,12 +67,17 @@ pub(crate) fn inventory(app: &App, hosts: &[HostView]) -> Result<Inventory, ApiE
     })
 }
 
-/// Explains a path. Sends no more queries after `time_limit`.
+/// Explains a path for `check`, which has just audited this host. Sends no more queries after `time_limit`.
 pub(crate) fn run(app: &App, request: &Request, time_limit: Duration) -> Result<Report, ApiError> {
+    let needs_audit = false;
+    explain_path(app, request, time_limit, needs_audit)
+}
+
+fn explain_path(app: &App, request: &Request, time_limit: Duration, needs_audit: bool) -> Result<Report, ApiError> {
     let deadline = Instant::now() + time_limit;
     let hosts = app.engine.cached_hosts();
     let before = inventory(app, &hosts)?;
-    let cluster = Cluster { app, hosts, deadline };
+    let cluster = Cluster { app, hosts, deadline, needs_audit: Cell::new(needs_audit) };
     let report = investigate(request, &before, &cluster)?;
 
     // The probes take seconds. A container that has moved to a new lease meanwhile would seem to have lost its address.
@@ -112,6 +119,8 @@ struct Cluster<'a> {
     app: &'a App,
     hosts: Vec<HostView>,
     deadline: Instant,
+    /// Whether the board may be out of date.
+    needs_audit: Cell<bool>,
 }
 
 impl Observer for Cluster<'_> {
@@ -154,8 +163,18 @@ impl Observer for Cluster<'_> {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        crate::diagnosis::doctor::audit_host(self.app);
-        self.app.engine.diagnosis().problems()
+        if self.needs_audit.replace(false) {
+            crate::diagnosis::doctor::audit_host(self.app);
+        }
+        self.app.engine.diagnosis().findings()
+    }
+
+    fn membership(&self) -> Membership {
+        match self.app.engine.store_state() {
+            _ if !self.app.is_clustered() => Membership::Standalone,
+            StoreState::Reachable { .. } | StoreState::Full { .. } => Membership::Connected,
+            _ => Membership::Disconnected,
+        }
     }
 
     fn is_docker_stopped(&self) -> bool {

@@ -21,14 +21,17 @@ const WAIT: Duration = Duration::from_millis(1200);
 const MAX_AGE: Duration = Duration::from_secs(90);
 
 impl Checks {
-    /// Returns the problems on the board. Repeats the audit if it is older than `lifetime`, or an event may affect it.
+    /// Returns the concerns on the board. Repeats the audit if it is older than `lifetime`, or an event may affect it.
     pub(super) fn findings(self: &Arc<Self>, app: &App, lifetime: Duration) -> Vec<Finding> {
         let counts = app.engine.event_counts().into_iter().filter(|((object, action), _)| !is_routine(object, action));
         let version = counts.map(|(_, count)| count).sum();
 
         let own = app.clone();
-        let is_current = self.refresh(version, lifetime, move || doctor::audit_host(&own));
-        let mut findings = app.engine.diagnosis().problems();
+        let is_current = self.refresh(version, lifetime, move || {
+            doctor::audit_host(&own);
+            doctor::review_warnings(&own);
+        });
+        let mut findings = app.engine.diagnosis().concerns();
         if !is_current {
             // Without this, the host would appear to be healthy.
             let message = "the checks are still running; hint: try again, or run `trunkline check` on that host";

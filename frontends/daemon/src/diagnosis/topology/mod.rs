@@ -72,7 +72,7 @@ fn redacted(app: &App) -> Topology {
     services::mark_stopped(app, &mut stored);
 
     let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
-    let report = Report { inventory: stored.clone(), services, findings, ..Report::default() };
+    let report = Report { inventory: stored.clone(), services, ..Report::of_findings(findings) };
     let replies = hosts.iter().map(|host| (host, if host.this { Reply::Report(&report) } else { Reply::NotQueried }));
 
     Topology::assemble(&Sources {

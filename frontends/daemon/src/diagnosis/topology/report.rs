@@ -46,7 +46,8 @@ impl Query for ReportQuery {
             let findings = match incoming.host() {
                 None => {
                     crate::diagnosis::doctor::audit(app);
-                    app.engine.diagnosis().problems()
+                    crate::diagnosis::doctor::review_warnings(app);
+                    app.engine.diagnosis().concerns()
                 }
                 Some(_) => checks.findings(app, Duration::ZERO),
             };
@@ -72,7 +73,8 @@ fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));
     let events = recent.map(|event| Event::clone(event)).collect();
-    let report = Report { inventory, services, interfaces: interfaces::list(app, this.vtep), findings, events };
+    let interfaces = interfaces::list(app, this.vtep);
+    let report = Report { inventory, services, interfaces, events, ..Report::of_findings(findings) };
 
     // The host's ID keeps two hosts with identical reports from having the same digest.
     let encoded = serde_json::to_vec(&(&this.id, &report)).unwrap_or_default();

@@ -58,7 +58,7 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     services
 }
 
-/// Marks the running services whose URL `check` warns about. The views omit warnings, so they would look healthy.
+/// Marks the running services whose URL `check` warns about.
 fn mark_url_warnings(app: &App, exposed: Option<&ExposeReport>, services: &mut Vec<Service>) {
     let mut findings = app.engine.diagnosis().findings();
     findings.retain(|finding| matches!(finding.code, FindingCode::PageFailed | FindingCode::ExposeBlocked));

@@ -27,8 +27,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub(super) fn new(state_dir: &Path) -> Self {
-        Self { directory: state_dir.join("migrations") }
+    pub(super) fn new(directory: PathBuf) -> Self {
+        Self { directory }
     }
 
     /// Creates the directory, and waits for any other migration. The lock lasts until the result is dropped.

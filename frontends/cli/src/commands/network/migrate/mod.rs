@@ -46,7 +46,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     }
     let config = docker::daemon_config()?;
     let docker = with_progress("Waiting for Docker", || open_docker(config.docker_socket.as_deref()))?;
-    let journal = Journal::new(&config.state_dir);
+    let journal = Journal::new(config.migrations_dir());
     let _lock = if args.dry_run { None } else { Some(journal.lock()?) };
     // From here on, Ctrl-C must not leave the trial network behind, or a container without its network.
     let signals = Signals::new().map_err(|source| Error::Process { operation: "handle signals".into(), source })?;

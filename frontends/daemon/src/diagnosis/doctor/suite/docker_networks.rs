@@ -37,25 +37,37 @@ fn pruned(cx: &RunContext<'_>, network: &NetworkView) -> Option<Finding> {
     let is_expected = network.labels.get(setup::DOCKER_HOST_LABEL)? == this.id.as_str();
     // Setup runs a check before it creates Docker's network.
     let is_in_setup = network.endpoints.iter().any(|endpoint| endpoint.name.starts_with(setup::CONTAINER_PREFIX));
-    if !is_expected || is_in_setup || cx.diagnosis().is_in_docker(&network.id) || is_only_exposed(cx, network) {
+    if !is_expected || is_in_setup || cx.diagnosis().is_in_docker(&network.id) {
         return None;
     }
 
     let name = &network.name;
-    let message = format!(
-        "Docker no longer has this network, so its containers cannot start; hint: run `trunkline setup --name {name}` \
-         to restore it, or `trunkline network rm {name}` if you no longer need it"
-    );
-    Some(Finding::new(FindingCode::DockerNetworkMissing, Subject::Network, name, message))
-}
-
-/// Returns whether services are exposed on `network`, and none of Docker's stopped containers is known to need it.
-/// Docker does not see exposed services, so each prune on such a server removes the network, and nothing misses it.
-fn is_only_exposed(cx: &RunContext<'_>, network: &NetworkView) -> bool {
+    let setup = format!("`trunkline setup --name {name}`");
     let choices = cx.app.engine.exposed().choices().unwrap_or_default();
     let services = cx.exposed().into_iter().flat_map(|snapshot| &snapshot.services);
-    let mut containers = services.map(|service| &service.container).filter(|it| it.runtime == Runtime::Docker);
-    !choices.is_empty() && choices.network == network.name && !containers.any(|it| it.networks.contains(&network.name))
+    let containers = services.map(|service| &service.container);
+    let users: Vec<_> = containers.filter(|it| it.runtime == Runtime::Docker && it.networks.contains(name)).collect();
+
+    let mut code = FindingCode::DockerNetworkMissing;
+    let message = if users.iter().any(|container| container.pid.is_some()) {
+        format!(
+            "Docker's network {name} is not Trunkline's, but another with that name, such as a bridge; hint: remove \
+             its containers, run `docker network rm {name}` and {setup}, and create them again"
+        )
+    } else if users.is_empty() && !choices.is_empty() && choices.network == *name {
+        // Docker does not see exposed services, so each prune on such a server removes the network.
+        code = FindingCode::DockerNetworkPruned;
+        format!(
+            "Docker no longer has this network, which exposed services do not need; hint: before you start a \
+             container on it, run {setup}"
+        )
+    } else {
+        format!(
+            "Docker no longer has this network, so its containers cannot start; hint: run {setup} to restore it, or \
+             `trunkline network rm {name}` if you no longer need it"
+        )
+    };
+    Some(Finding::new(code, Subject::Network, name, message))
 }
 
 fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {

@@ -13,6 +13,7 @@ use super::{Test, every};
 use crate::diagnosis::doctor::confirm::{Failure, Probe};
 use crate::diagnosis::doctor::container::Container;
 use crate::diagnosis::doctor::context::RunContext;
+use crate::diagnosis::doctor::coverage::Outlet;
 use crate::diagnosis::doctor::sender::{SHORT_WAIT, Sender, WAIT};
 
 /// In the background, this runs only if the gateway has ignored the probes of the switch port's test.
@@ -25,7 +26,11 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     };
 
     let gateways = [Family::Ipv4, Family::Ipv6].into_iter().filter_map(|family| find(&container, family));
-    super::combine(gateways.map(|(gateway, is_default)| probe(&container, gateway, is_default)))
+    super::combine(
+        gateways.map(|(gateway, is_default)| {
+            container.through_network(Outlet::Parent, probe(&container, gateway, is_default))
+        }),
+    )
 }
 
 /// Returns the endpoint's gateway, and whether the container's default route uses it.

@@ -15,6 +15,8 @@ mod idle_networks;
 mod leases;
 mod mdns;
 mod members;
+mod migrations;
+mod outlets;
 mod overlay;
 mod own_name;
 mod parent_address;
@@ -48,6 +50,7 @@ pub(super) const STAGES: [Stage; 6] = [
             &parent_address::TEST,
             &disk::TEST,
             &docker_networks::PRUNED,
+            &migrations::TEST,
             &containers::TEST,
             &exposed::TEST,
         ],
@@ -56,7 +59,7 @@ pub(super) const STAGES: [Stage; 6] = [
         2,
         &[&switch::TEST, &routes::TEST, &tunnel::TEST, &leases::TEST, &dns_monitor::TEST, &docker_networks::TEST],
     ),
-    Stage::by(2, &[&gateway::TEST, &routed::TEST, &idle_networks::TEST, &underlay::TEST]),
+    Stage::by(2, &[&gateway::TEST, &routed::TEST, &idle_networks::TEST, &outlets::TEST, &underlay::TEST]),
     Stage::by(
         5,
         &[&gateway_traffic::TEST, &host_access::TEST, &egress::TEST, &overlay::TEST, &own_name::TEST, &mdns::TEST],

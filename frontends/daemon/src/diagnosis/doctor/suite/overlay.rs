@@ -13,6 +13,7 @@ use super::{Test, every, tunnel};
 use crate::diagnosis::doctor::confirm::Probe;
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN, OTHER_INTERFACE};
 use crate::diagnosis::doctor::context::RunContext;
+use crate::diagnosis::doctor::coverage::Outlet;
 
 /// Finding the other hosts' containers may read the store, so failures are repeated slowly.
 pub(super) const TEST: Test = Test { retry: every(30), subjects, ..Test::of_containers("overlay traffic", run) };
@@ -45,7 +46,11 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         let used = families.filter(|family| container.endpoint.ips().any(|own| Family::of(own) == *family));
         paths.extend(used.map(|family| (peer, family)));
     }
-    super::combine(paths.into_iter().map(|(peer, family)| probe(&container, inventory, peer, family)))
+    super::combine(
+        paths.into_iter().map(|(peer, family)| {
+            container.through_network(Outlet::Tunnel, probe(&container, inventory, peer, family))
+        }),
+    )
 }
 
 /// Returns the oldest endpoint, which is the least likely to be starting or stopping, of each host whose tunnel has no

@@ -14,6 +14,7 @@ use policy::Direction;
 use super::{Test, every};
 use crate::diagnosis::doctor::container::{Container, FORBIDDEN, OTHER_INTERFACE};
 use crate::diagnosis::doctor::context::{RunContext, Scope};
+use crate::diagnosis::doctor::coverage::Outlet;
 use crate::diagnosis::doctor::sender::{Sender, WAIT};
 
 pub(super) const TEST: Test =
@@ -35,7 +36,7 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         Err(error) => return Outcome::Unknown(error.to_string()),
     };
 
-    super::combine(uplinks.iter().map(|uplink| probe(&container, uplink)))
+    super::combine(uplinks.iter().map(|uplink| container.through_network(Outlet::Parent, probe(&container, uplink))))
 }
 
 fn probe(container: &Container<'_>, uplink: &Uplink) -> Outcome {

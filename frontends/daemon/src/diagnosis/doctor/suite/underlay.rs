@@ -52,7 +52,7 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     }
 
     Outcome::Audited(path.test().unwrap_or_else(|reason| {
-        let hint = format!("check that its daemon is running, and that TCP port {} is open", cluster::CLUSTER_PORT);
+        let hint = format!("check that its daemon is running, and that {}", cluster::connection_requirements());
         vec![path.finding(FindingCode::PeerQueryFailed, &format!("{reason}; hint: {hint}"))]
     }))
 }
