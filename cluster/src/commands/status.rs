@@ -259,7 +259,10 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
             Some(_) if faulty.iter().any(|host| host.store_problem == Some(StoreDiskSlow)) => {
                 "Its voters respond, but a disk is too slow.".to_owned()
             }
-            Some(_) => "Its voters respond, so check the network between them.".to_owned(),
+            Some(_) => format!(
+                "Its voters respond, so check the network between them: that {}.",
+                crate::connection_requirements()
+            ),
             None => format!(
                 "This host cannot reach {lost}, so check its own network, and confirm the outage from another \
                  machine. Bring back {lost}. If that is impossible, run `trunkline cluster recover` {place}."

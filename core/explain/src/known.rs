@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::view::Finding;
-use model::{FindingCode, Subject};
+use model::{FindingCode, HostId, Subject};
 
 use crate::context::RequestContext;
 use crate::query::Membership;
@@ -17,8 +17,8 @@ pub(crate) fn findings(cx: &RequestContext<'_>, report: &Report) -> Vec<Finding>
     }
 
     let names = names_on_path(cx, report);
-    // A container that was not found, or that has lost its network, could belong anywhere.
-    let is_lost = report.destination.address.is_none()
+    // A service that the LAN does not find, or a container that has lost its network, could belong to any network.
+    let is_lost = (report.destination.address.is_none() && report.source.place.container.is_none())
         || matches!(report.cause, Some(Cause::ContainerDisconnected | Cause::ContainerStopped | Cause::NotExposed));
 
     let mut found = cx.observer.findings();
@@ -27,6 +27,8 @@ pub(crate) fn findings(cx: &RequestContext<'_>, report: &Report) -> Vec<Finding>
         let is_relevant = match (finding.code, finding.object) {
             (FindingCode::DockerNetworkPruned, _) => is_lost,
             (FindingCode::MigrationUnfinished, _) => true,
+            // Only `check` updates these, and the probe has just tested the same thing.
+            (FindingCode::PageFailed | FindingCode::ContainerBlocksTraffic, _) => false,
             (code, _) if code.is_advice() || code == FindingCode::UnusedResource => false,
             (_, Subject::Endpoint | Subject::Container) => is_named,
             (_, Subject::Host) => is_named || report.destination.place.host.is_none(),
@@ -36,6 +38,15 @@ pub(crate) fn findings(cx: &RequestContext<'_>, report: &Report) -> Vec<Finding>
         };
         is_relevant && !report.summary.contains(&finding.problem)
     });
+
+    // The board gives a host some time before it reports its absence, but its records are out of date at once.
+    for (id, name, _) in &cx.inventory.hosts {
+        let is_reported = report.cause == Some(Cause::HostFailed) || found.iter().any(|finding| finding.name == *name);
+        if *id != cx.inventory.this && names.contains(name.as_str()) && !is_reported && lacks_store(cx, id) {
+            let message = format!("its daemon is not connected to the store; hint: run `trunkline check` on {name}");
+            found.push(Finding::new(FindingCode::HostDaemonUnreachable, Subject::Host, name, message));
+        }
+    }
     found
 }
 
@@ -52,7 +63,6 @@ fn is_root_cause(cause: Cause) -> bool {
             | Cause::NoCarrier
             | Cause::DuplicateAddress
             | Cause::SwitchDropsMac
-            | Cause::Isolated
             | Cause::PortClosed
             | Cause::NotListening
             | Cause::WrongListenAddress
@@ -86,13 +96,29 @@ fn names_on_path<'a>(cx: &RequestContext<'a>, report: &'a Report) -> BTreeSet<&'
 /// are complete.
 pub(crate) fn no_such_container(cx: &RequestContext<'_>, step: Step, guess: &str) -> Step {
     let host = cx.inventory.host_name(&cx.inventory.this);
-    match cx.observer.membership() {
+    match cx.observer.membership(&cx.inventory.this) {
         Membership::Connected => step.with_fix(format!("{guess}. `trunkline endpoint ls` lists the containers")),
         Membership::Standalone => step
             .note(format!("{host} is in no cluster, so it knows no containers of other hosts"))
             .with_fix("To list the containers that it knows, run `trunkline endpoint ls`"),
-        Membership::Disconnected => step
-            .note(format!("{host} has lost the store, so it knows no containers that have started elsewhere since"))
-            .defer_to_check(format!("Restore its connection to the store. On {host}, run `trunkline check`")),
+        Membership::Disconnected => outdated(cx, &cx.inventory.this, step),
     }
+}
+
+/// Returns whether the records of `host` may be out of date.
+pub(crate) fn lacks_store(cx: &RequestContext<'_>, host: &HostId) -> bool {
+    cx.observer.membership(host) == Membership::Disconnected
+}
+
+/// Attributes a failed `step` to the records of a `host` that [lacks the store](lacks_store).
+pub(crate) fn outdated(cx: &RequestContext<'_>, host: &HostId, step: Step) -> Step {
+    let host = cx.inventory.host_name(host);
+    step.note(format!("{host} has lost the store, so it knows no containers that have started elsewhere since"))
+        .defer_to_check(format!("Restore its connection to the store. On {host}, run `trunkline check`"))
+}
+
+/// Returns whether this host has an unfinished migration of `network`.
+pub(crate) fn is_migrating(cx: &RequestContext<'_>, network: &str) -> bool {
+    let findings = cx.observer.findings();
+    findings.iter().any(|finding| finding.code == FindingCode::MigrationUnfinished && finding.name == network)
 }

@@ -39,8 +39,8 @@ pub trait Observer {
     /// Returns the message with which the command would fail.
     fn try_option(&self, network: &str, key: &str, value: &str) -> Result<(), String>;
 
-    /// Returns whether this host's records cover the other hosts.
-    fn membership(&self) -> Membership {
+    /// Returns whether the records of a host, which may be this one, cover the other hosts.
+    fn membership(&self, _host: &HostId) -> Membership {
         Membership::Connected
     }
 

@@ -56,6 +56,7 @@ fn endpoint(id: u8, name: &str, host: u8) -> Endpoint {
         urls: vec![],
         web_port: None,
         stopped: false,
+        not_ready: false,
         network: NetworkId::from_entropy([1; 32]),
         host: host_id(host),
         runtime: None,

@@ -226,6 +226,12 @@ impl Found {
 
         let summary = format!("{name} is running, but is not connected to any network");
         let step = Step::failed(StepKind::Interface, Cause::ContainerDisconnected, self.place(cx), summary);
+        // Connecting it by hand would lose the addresses and aliases that the migration has saved.
+        if let NetworkMode::Network(network) = mode
+            && crate::known::is_migrating(cx, network)
+        {
+            return Some(step.with_fix(format!("To finish the migration, run `trunkline network migrate {network}`")));
+        }
         Some(match mode {
             NetworkMode::Network(network) => step
                 .note(format!("It was created on network {network}"))
@@ -244,6 +250,11 @@ impl Found {
 
     /// Reports that `source` cannot resolve `name`, which this container has, because they share no network.
     pub(crate) fn out_of_reach(&self, cx: &RequestContext<'_>, source: &PathEnd<'_>, name: &str) -> Option<Step> {
+        // Without the store, this host cannot tell which networks a container of another host is on.
+        if self.host != cx.inventory.this && crate::known::lacks_store(cx, &cx.inventory.this) {
+            return None;
+        }
+
         let container = &self.container;
         let own = details(cx, source);
         let neighbor = own.filter(|own| own.host == self.host && own.container.runtime == container.runtime);

@@ -228,6 +228,9 @@ impl<'a> Lookup<'a> {
             return step.with_fix(format!("Enable DNS, and then restart {source}. {enable}"));
         };
 
+        if endpoint.host != self.site.host && known::lacks_store(self.cx, &self.site.host) {
+            return known::outdated(self.cx, &self.site.host, step);
+        }
         if server == DOCKER_RESOLVER && self.name == label && endpoint.container.namespace.is_none() {
             let host = self.cx.name(&Site::host(&self.site.host));
             step.defer_to_check(format!(

@@ -20,6 +20,7 @@ fn voter_counts_only_while_it_takes_part_in_the_quorum() {
     let cluster = managed::form(&underlay);
     until!(roles(&cluster, 0) == ["h0=voter", "h1=voter", "h2=voter"]);
     until!(cluster.ok(0, "cluster status").contains(REDUNDANT));
+    managed::add_net(&cluster);
 
     close_ports(&underlay.hosts[2], "7949");
     for host in [0, 2] {
@@ -28,6 +29,16 @@ fn voter_counts_only_while_it_takes_part_in_the_quorum() {
         let status = unwrapped(&cluster.cli(host, "cluster status").to_string());
         assert!(!status.contains(REDUNDANT), "{status}");
         assert!(status.contains("7947, 7948 and 7949"), "{status}");
+    }
+
+    // Without the store, h2 does not learn of a new container, whichever host is asked.
+    close_ports(&underlay.hosts[2], "7948");
+    until!(cluster.host_status(0, 2) != "alive");
+    cluster.ok(0, "run -d --net net --name fresh sleep 3600");
+    for host in [0, 2] {
+        let report = unwrapped(&cluster.cli(host, "explain c2 fresh").stdout);
+        assert!(report.contains("Known: ") && report.contains("store"), "{report}");
+        assert!(!report.contains("spelling"), "{report}");
     }
 
     // The finding ends without another check.

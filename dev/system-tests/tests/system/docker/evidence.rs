@@ -31,7 +31,7 @@ fn status_shows_a_warning_until_its_cause_is_gone() {
     let node = DockerHost::start(&host);
     node.docker("network create -d trunkline-macvlan --internal --subnet 10.9.0.0/24 inner");
     node.start_container("--net inner --health-cmd false --health-interval 1s --health-retries 1", "db");
-    until!(output(&node, "check").contains("container_not_ready"));
+    until!(output(&node, "status").contains("container_not_ready"));
 
     let status = output(&node, "status");
     assert!(status.starts_with("Health: 1 warning Warning: container db"), "{status}");

@@ -11,7 +11,7 @@ use crate::fixtures::{advice, host};
 
 /// Faults of the host, each with the cause that `explain` must give, and the repair unless `explain` must print one.
 /// `$web` is the container's address.
-const FAULTS: [(&str, &str, Option<&str>); 13] = [
+const FAULTS: [(&str, &str, Option<&str>); 14] = [
     ("ip route add blackhole $web", "no_route", Some("ip route del $web")),
     ("ip route add unreachable $web", "no_route", Some("ip route del $web")),
     ("ip rule add pref 90 iif eth0 to $web prohibit", "no_route", Some("ip rule del pref 90")),

@@ -70,7 +70,14 @@ pub(super) fn run_now(cx: &RunContext<'_>) {
 /// Repeats the audits beyond the run's scope that hold a warning, and drops the warnings of containers that are gone.
 pub(super) fn review_warnings(cx: &RunContext<'_>) {
     let diagnosis = cx.diagnosis();
+    // Only the runtime can tell whether such a container is unhealthy, or merely starting.
+    let has_unready_container = cx.local_endpoints().any(|endpoint| endpoint.not_ready);
     for test in suite::all().filter(|test| test.scope > cx.scope) {
+        if test.name == suite::containers::NAME && has_unready_container {
+            run(cx, test, "");
+            continue;
+        }
+
         let mut subjects = diagnosis.suspects(test.name);
         subjects.push(String::new());
         for subject in subjects {
@@ -131,8 +138,10 @@ fn run(cx: &RunContext<'_>, test: &Test, subject: &str) -> bool {
 
     let is_applicable = outcome != Outcome::NotApplicable;
     cx.note(test, subject, &outcome);
+    // `check` lists a test without a result as not tested. A view cannot, so it keeps the last result.
+    let is_void = cx.scope == Scope::Host && matches!(outcome, Outcome::Unknown(_));
     // Shutdown cuts exchanges short, which looks like a failure.
-    if !cx.diagnosis().is_stopping() {
+    if !is_void && !cx.diagnosis().is_stopping() {
         cx.diagnosis().record(test.name, subject, started, outcome);
     }
     is_applicable

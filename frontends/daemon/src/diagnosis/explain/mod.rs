@@ -169,7 +169,10 @@ impl Observer for Cluster<'_> {
         self.app.engine.diagnosis().findings()
     }
 
-    fn membership(&self) -> Membership {
+    fn membership(&self, host: &HostId) -> Membership {
+        if let Some(other) = self.hosts.iter().find(|view| view.id == *host && !view.this) {
+            return if other.status == HostState::Alive { Membership::Connected } else { Membership::Disconnected };
+        }
         match self.app.engine.store_state() {
             _ if !self.app.is_clustered() => Membership::Standalone,
             StoreState::Reachable { .. } | StoreState::Full { .. } => Membership::Connected,

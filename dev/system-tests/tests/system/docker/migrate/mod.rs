@@ -44,7 +44,9 @@ fn driver(node: &DockerHost<'_>) -> String {
 fn addresses(node: &DockerHost<'_>, container: &str) -> BTreeSet<String> {
     let listing = node.inside(container, "ip address");
     let lines = listing.lines().filter(|line| line.contains("link/ether") || line.contains("scope global"));
-    lines.map(|line| line.split_whitespace().nth(1).unwrap().to_owned()).collect()
+    let addresses = lines.map(|line| line.split_whitespace().nth(1).unwrap().to_owned());
+    // The interfaces that the GRE module adds to every namespace have this address.
+    addresses.filter(|address| address != "00:00:00:00:00:00").collect()
 }
 
 /// Returns what must be the same with either driver.
@@ -107,8 +109,8 @@ fn network_without_a_named_gateway_keeps_its_routes_names_and_first_address() {
     host.add_address("eth0", "192.168.1.250/24").unwrap();
     host.add_route("0.0.0.0/0", "192.168.1.254").unwrap();
     host.configure("resolv.conf", "nameserver 192.168.1.254").unwrap();
-    let mut dnsmasq = router.command("dnsmasq");
-    dnsmasq.args(["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--host-record=nas.example,192.168.1.254"]);
+    let flags = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--host-record=nas.example,192.168.1.254"];
+    let dnsmasq = router.command("dnsmasq", flags);
     let _upstream = testkit::Process::spawn(&router, dnsmasq).unwrap();
     let node = DockerHost::start(&host);
     let _dns = DnsServer::start(&node.daemon, &[]).unwrap();

@@ -14,7 +14,8 @@ const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
 const KEEPS_EXITING: &str = "the container keeps exiting";
 
-pub(super) const TEST: Test = Test { retry: every(10), ..Test::audit("containers", Scope::Check, run) };
+pub(crate) const NAME: &str = "containers";
+pub(super) const TEST: Test = Test { retry: every(10), ..Test::audit(NAME, Scope::Check, run) };
 
 fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     let names: Vec<&str> = cx.networks().iter().map(|network| network.name.as_str()).collect();

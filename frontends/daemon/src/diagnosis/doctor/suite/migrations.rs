@@ -38,7 +38,8 @@ fn unfinished(directory: &Path) -> io::Result<Vec<Finding>> {
         let Some(network) = file.to_str().and_then(|file| file.strip_suffix(".json")) else { continue };
         let message = format!(
             "its migration is unfinished, so containers may be running without it; hint: run `trunkline network \
-             migrate {network}`"
+             migrate {network}`, or delete {} if you no longer need the network",
+            directory.join(&file).display()
         );
         found.push(Finding::new(FindingCode::MigrationUnfinished, Subject::Network, network, message));
     }

@@ -1,7 +1,7 @@
 //! The tests. To add one, write a file that defines a `TEST`, and list it in [`STAGES`].
 
 mod configuration;
-mod containers;
+pub(super) mod containers;
 mod dhcp_server;
 mod disk;
 mod dns_monitor;

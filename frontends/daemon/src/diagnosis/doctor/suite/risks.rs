@@ -5,7 +5,7 @@ use engine::Outcome;
 use super::Test;
 use crate::diagnosis::doctor::context::{RunContext, Scope};
 
-pub(super) const TEST: Test = Test::audit("risks", Scope::Check, run);
+pub(super) const TEST: Test = Test::audit("risks", Scope::Store, run);
 
 fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     let mut warnings = cx.app.engine.warnings();
