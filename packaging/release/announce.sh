@@ -11,6 +11,6 @@ esac
 cd "$(dirname "$0")/../.."
 
 command="curl -fsSL https://github.com/$repository/releases/latest/download/install.sh | sudo sh"
-sed -i -e "s,^There are no downloads yet\..*,To install the latest release instead\, without Rust:\n\`$command\`.," \
+sed -i -e "s,^There are no downloads yet\. *,To install the latest release instead\, without Rust:\n\`$command\`.\n," \
     -e 's/| Installation | Build from source |/| Installation | One command, signed for apt |/' README.md
 sed -i -e '/^There are no downloads yet\./,/^$/d' -e "s,OWNER/REPOSITORY,$repository,g" docs/getting-started/install.md

@@ -75,7 +75,8 @@ fn shell(prebuilt: &dist::Prebuilt) -> Result<u8, Error> {
 
     // No browser can reach these machines, so their package does without the web page, which would need Node.js.
     let empty_page = ScratchDir::new()?;
-    let pack = || deb::build(&binaries, empty_page.path(), deb::Packing::Fast);
+    let output = ScratchDir::new()?;
+    let pack = || deb::build_in(output.path(), &binaries, empty_page.path(), deb::Packing::Fast);
     let package = progress::phase("Creating the package", pack)?;
     drop(empty_page);
 

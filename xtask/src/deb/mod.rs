@@ -5,7 +5,7 @@ mod tree;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub(crate) use tree::Tree;
+pub(crate) use tree::{MAINTAINER, Tree};
 
 use crate::architecture::Architecture;
 use crate::error::Error;
@@ -55,13 +55,18 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
     Ok(())
 }
 
-/// Packages the binaries in `programs` and the web page in `page`, and returns the package's path.
+/// Packages the binaries in `programs` and the web page in `page`, and returns the package's path in `target/deb`.
 pub(crate) fn build(programs: &Path, page: &Path, packing: Packing) -> Result<PathBuf, Error> {
+    build_in(&cargo::metadata()?.target_directory.join("deb"), programs, page, packing)
+}
+
+/// Works like [`build`], for a temporary package that must not replace the one that the user has built.
+pub(crate) fn build_in(directory: &Path, programs: &Path, page: &Path, packing: Packing) -> Result<PathBuf, Error> {
     let notices = (packing == Packing::Release).then(|| notices::collect(page)).transpose()?;
     let architecture = Architecture::host()?;
     let notices = notices.as_deref();
     let contents = Contents { architecture, programs, native: programs, page, notices, packing };
-    pack(&contents, &cargo::metadata()?.target_directory.join("deb"))
+    pack(&contents, directory)
 }
 
 /// Creates the package in `directory` and returns its path.

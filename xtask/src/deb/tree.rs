@@ -136,7 +136,7 @@ impl Tree {
 }
 
 /// dpkg requires an email address and the project has none yet, so this uses a reserved domain (RFC 2606).
-const MAINTAINER: &str = "Trunkline maintainers <maintainers@trunkline.invalid>";
+pub(crate) const MAINTAINER: &str = "Trunkline maintainers <maintainers@trunkline.invalid>";
 
 const DESCRIPTION: &str = "Description: LAN and multi-host networking for containers
  Trunkline gives containers their own IP addresses on your LAN, with DHCP, DNS

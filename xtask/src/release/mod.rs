@@ -82,6 +82,24 @@ fn check_tag(tag: &str) -> Result<(), Error> {
         let hint = "run `packaging/release/announce.sh OWNER/REPOSITORY`, and tag the result";
         return Err(Error::Usage(format!("README.md says that there are no downloads\nhint: {hint}")));
     }
+    check_contacts(deb::MAINTAINER, &read("SECURITY.md")?)
+}
+
+/// Fails unless the package's `maintainer` and the `security_policy` each have an address that users can write to.
+fn check_contacts(maintainer: &str, security_policy: &str) -> Result<(), Error> {
+    let (_, reporting) = security_policy.split_once("## Report a vulnerability").unwrap_or_default();
+    let contacts =
+        [(maintainer, "MAINTAINER in xtask/src/deb/tree.rs"), (reporting, "\"Report a vulnerability\" in SECURITY.md")];
+    for (text, place) in contacts {
+        // RFC 2606 reserves these domains.
+        let is_placeholder = [".invalid", ".example", "@example."].iter().any(|domain| text.contains(domain));
+        if is_placeholder || !text.contains('@') {
+            let hint = "put an email address that you read there, and tag the result";
+            return Err(Error::Usage(format!(
+                "{place} has no real address, so users could not reach you\nhint: {hint}"
+            )));
+        }
+    }
     Ok(())
 }
 
@@ -125,6 +143,14 @@ fn archive(tree: Tree, packing: Packing) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tag_needs_a_real_maintainer_and_security_contact() {
+        let policy = "## Report a vulnerability\nWrite to ann@trunkline.org.";
+        check_contacts("Ann <ann@trunkline.org>", policy).unwrap();
+        assert!(check_contacts("Ann <ann@trunkline.invalid>", policy).is_err());
+        assert!(check_contacts("Ann <ann@trunkline.org>", "eth0@if2\n## Report a vulnerability\n").is_err());
+    }
 
     #[test]
     fn installer_downloads_from_the_homepage() {

@@ -43,7 +43,8 @@ impl Build {
             fs::create_dir(&page).map_err(Error::file("create", &page))?;
         }
         if needs.contains(&Need::Package) {
-            self.add(&deb::build(self.directory.path(), &page, deb::Packing::Fast)?, PACKAGE)?;
+            let package = deb::build_in(&self.path("deb"), self.directory.path(), &page, deb::Packing::Fast)?;
+            fs::rename(&package, self.path(PACKAGE)).map_err(Error::file("rename", &package))?;
         }
         Ok(())
     }

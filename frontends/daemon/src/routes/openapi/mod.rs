@@ -64,7 +64,8 @@ impl Builder {
             "openapi": "3.1.0",
             "info": {
                 "title": "Trunkline API",
-                "version": env!("CARGO_PKG_VERSION"),
+                // The version of the API, as in its paths. That of Trunkline would change the file with each release.
+                "version": "1",
                 "license": { "name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE") },
                 "description": format!(
                     "The Trunkline daemon serves this API over HTTP/1.1 on the Unix socket `{}`. Operations with \
