@@ -73,6 +73,13 @@ sh -c '
         mount -t sysfs sysfs sys
         mount -t cgroup2 cgroup2 sys/fs/cgroup
         mount -t proc proc proc
+        # These settings belong to the real machine. systemd would raise fs.nr_open, for example.
+        for shared in proc/sys/* sys/kernel sys/module; do
+            case $shared in
+                */net | */user) ;;
+                *) mount --bind -o ro "$shared" "$shared" ;;
+            esac
+        done
         mount -t tmpfs tmpfs run
         mount -t tmpfs tmpfs dev
         mkdir dev/shm dev/pts dev/net

@@ -124,6 +124,7 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     // These boot several machines, or one machine many times.
     "docs::clusters::",
     "docs::install_",
+    "docs::shell::machines_",
     "lifecycle::first_host_",
     "lifecycle::random_",
     "package::cluster_store_",

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::{fs, panic, thread};
 
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 use testkit::{Error, Host, Lan, Machine};
 
@@ -13,6 +14,9 @@ use crate::signals::StopSignal;
 
 /// The file in which `goto` leaves the name of the machine that the user wants next. See `bashrc`.
 const NEXT_MACHINE: &str = "/run/next-machine";
+
+/// The image in the README's Compose file.
+const HOME_ASSISTANT: &str = "ghcr.io/home-assistant/home-assistant:stable";
 
 const MACHINES: &str = "
     host1    192.168.1.10   Docker and Trunkline, with two sample services from /srv
@@ -26,7 +30,9 @@ const VLANS: &str = "; 192.168.20.1 on VLAN 20, and 192.168.30.1 on VLAN 30
 const INSTRUCTIONS: &str = "
 Paste the README's examples, starting with `sudo trunkline expose --all`.
 Change machines with `goto NAME`, and edit with `vi`. Leave with `exit`, which removes everything.
-The images are busybox (also as alpine) and, on host1, stand-ins for jellyfin/jellyfin and paperless.
+The machines share your kernel and cannot restart, so `reboot` and `poweroff` also end the demo.
+The images are busybox (also as alpine) and stand-ins for Home Assistant and, on host1, Jellyfin and Paperless.
+Open .local URLs on the laptop. No browser reaches `trunkline web` here, so see it with `cargo xtask demo --web`.
 There is no internet. A simulated host beyond the router answers pings to 1.1.1.1.";
 
 /// Boots the machines, installs `package` on the hosts, and runs shells until the user leaves or a signal arrives.
@@ -68,6 +74,7 @@ fn boot_all<'l>(lan: &'l Lan, package: &Path) -> Result<Vec<Machine<'l>>, Error>
     let set_up_host = |machine: &Machine<'_>| {
         machine.install_package(package)?;
         machine.start_docker()?;
+        machine.import_image(HOME_ASSISTANT, &[], "cd /tmp; echo Home Assistant > index.html; httpd -f -p 8123")?;
         // The slides' commands use this image, whose shell and network tools are BusyBox too.
         machine.ok("docker tag busybox alpine").map(drop)
     };
@@ -126,6 +133,9 @@ fn run_shell(machine: &Machine<'_>, stop: &StopSignal) -> Result<(), Box<dyn std
         if stop.is_received() {
             shell.kill()?;
         }
+        // A shutdown stops all processes before it kills them. nsenter then stops itself too, and would never notice
+        // the end of its child.
+        kill_process(Pid::from_child(&shell), Signal::CONT)?;
         thread::sleep(StopSignal::POLL_INTERVAL);
     }
 

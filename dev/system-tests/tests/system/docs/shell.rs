@@ -154,11 +154,17 @@ fn readme_examples_work_and_exit_removes_everything() {
     assert_eq!(banner.contains("skip the trunk example"), !has_trunk);
 
     demo.type_examples(has_trunk);
+    demo.goto("host1");
+    let readme = read("README.md");
+    let (compose_file, _) = readme.split_once("```yaml\n").unwrap().1.split_once("```").unwrap();
+    demo.run(&format!("printf '{}' >compose.yaml; sudo docker compose up -d", compose_file.replace('\n', "\\n")));
+
     demo.goto("laptop");
+    until!(demo.try_run("curl -fm 5 http://homeassistant.local").is_some());
     until!(demo.try_run("curl -m 5 http://jellyfin.local/health").is_some_and(|page| page.contains("Healthy")));
     for host in ["host1", "host2"] {
         demo.goto(host);
-        demo.run("trunkline check");
+        assert!(!demo.run("trunkline check").contains("Not tested"));
     }
     demo.end(|mut terminal| {
         terminal.write_all(b"exit\n").unwrap();
@@ -181,4 +187,17 @@ fn containers_are_interactive_and_closing_the_terminal_removes_everything() {
     demo.press("docker run -it alpine\n");
     demo.read_until(" # ");
     demo.end(|_| None);
+}
+
+#[test]
+fn machines_leave_the_kernels_settings_alone_and_reboot_ends_the_demo() {
+    let (mut demo, _) = Demo::start();
+    for setting in ["fs/nr_open", "vm/swappiness", "kernel/panic"] {
+        let output = demo.run(&format!("cat /proc/sys/{setting} >/proc/sys/{setting} || true"));
+        assert!(output.contains("Read-only file system"), "{output}");
+    }
+    demo.end(|mut terminal| {
+        terminal.write_all(b"reboot\n").unwrap();
+        Some(terminal)
+    });
 }
