@@ -98,7 +98,12 @@ impl Args {
             kernels => VmTests::All(kernels),
         };
         let has_doctests = !self.is_filtered() && !self.remaining && self.partition.is_none_or(Partition::is_first);
-        Ok(suite::standard(&vm_tests, has_doctests))
+        let mut queues = suite::standard(&vm_tests, has_doctests);
+        if (self.full || self.remaining) && !self.is_filtered() {
+            // Each emulated machine saturates a core, so this one follows the others.
+            queues[0].push(suite::with_common_modules());
+        }
+        Ok(queues)
     }
 }
 
@@ -171,6 +176,7 @@ pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
 fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all("all()")?;
     let named = DEFAULT_SYSTEM_TESTS.iter().chain(tier::SLOW_TESTS).chain(suite::BPF_TESTS).chain(Need::prefixes());
+    let named = named.chain(suite::MODULE_SAMPLE).chain(&[suite::TUNNEL_TEST]);
     let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
     let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }

@@ -109,7 +109,8 @@ impl Runner {
         let succeeded = progress::phase(&format!("Testing: {}", suite.name), || match &suite.kind {
             Kind::Host(profile) => run_logged(&mut self.host_command(profile, suite, env)?, &log),
             Kind::Vm(kernel, accel) => {
-                let job = Job::new(kernel, cargo::root(), lab::wrap(self.run_command("vm", suite))?);
+                let command = after_loading(suite.modules, lab::wrap(self.run_command("vm", suite))?);
+                let job = Job::new(kernel, cargo::root(), command);
                 boot_and_run(&Job { env, accel: *accel, timeout: Some(VM_TIMEOUT_SECONDS), ..job }, log.vm_output())
                     .map(|code| code == 0)
             }
@@ -184,7 +185,8 @@ impl Runner {
     }
 
     fn suite_arguments(&self, subcommand: &str, profile: &str, suite: &Suite) -> Vec<String> {
-        let mut arguments = self.arguments(subcommand, profile, &format!("({}) & ({})", suite.filter, self.selection));
+        let selection = if suite.ignores_tier { "all()" } else { &self.selection };
+        let mut arguments = self.arguments(subcommand, profile, &format!("({}) & ({selection})", suite.filter));
         arguments.extend(self.partition.map(Partition::nextest_argument));
         arguments
     }
@@ -200,6 +202,15 @@ impl Runner {
             format!("--filterset={filter}"),
         ]
     }
+}
+
+/// Returns a command that loads the kernel `modules`, and then runs `command`.
+fn after_loading(modules: &[&str], command: Vec<String>) -> Vec<String> {
+    if modules.is_empty() {
+        return command;
+    }
+    let script = format!(r#"modprobe -a {} && exec "$@""#, modules.join(" "));
+    ["sh", "-c", &script, "sh"].map(str::to_owned).into_iter().chain(command).collect()
 }
 
 /// Runs the unit tests whose names contain any of `filters` with Cargo alone.

@@ -47,6 +47,23 @@ const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encrypti
 /// program reads private fields of `sk_buff`, so these run on every kernel series.
 pub(super) const BPF_TESTS: &[&str] = &["vm::policy::checksum_offload_cannot_", "vm::policy::connections_last_"];
 
+/// The test that loads `ipip` and `ip_gre`. It always runs in a virtual machine, because those modules would add
+/// interfaces to the real one, and to the namespaces of tests that are comparing theirs.
+pub(super) const TUNNEL_TEST: &str = "vm::policy::checksum_offload_is_checked_";
+
+/// Modules that are often loaded on other people's machines, and that change every network namespace.
+const COMMON_MODULES: &[&str] = &["sit", "ipip", "ip_gre", "ip6_tunnel", "bonding", "br_netfilter", "wireguard"];
+
+/// Quick tests of the default tier that list or count interfaces. They are repeated with [`COMMON_MODULES`].
+pub(super) const MODULE_SAMPLE: &[&str] = &[
+    "baseline::host_has_",
+    "daemon::connect_accepts_",
+    "rtnl::duplicate_link_name_",
+    "rtnl::link_is_created_",
+    "rtnl::sandbox_link_indexes_",
+    "run::command_runs_",
+];
+
 /// How a suite is executed.
 pub(super) enum Kind {
     /// By nextest on this machine, with the given profile.
@@ -76,6 +93,10 @@ pub(super) struct Suite {
     /// A nextest filterset.
     pub(super) filter: String,
     pub(super) env: Vec<(String, String)>,
+    /// The modules that a virtual machine loads first.
+    pub(super) modules: &'static [&'static str],
+    /// Whether the filter alone selects the tests, whichever tier they belong to.
+    pub(super) ignores_tier: bool,
     /// Advice to print if the suite fails.
     pub(super) hint: Option<&'static str>,
     /// What its selected tests need, once it is prepared.
@@ -90,6 +111,8 @@ impl Suite {
             kind,
             filter: filter.to_owned(),
             env: Vec::new(),
+            modules: &[],
+            ignores_tier: false,
             hint: None,
             needs: BTreeSet::new(),
             variant: None,
@@ -156,8 +179,13 @@ pub(super) enum VmTests<'a> {
 
 /// Returns the standard suites as queues that run concurrently.
 pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Suite>> {
+    let tunnel_test = format!("test(/^{TUNNEL_TEST}/)");
     let mut queues: Vec<Vec<Suite>> = match vm_tests {
-        VmTests::OnHost => vec![bpf_on_other_kernels()],
+        VmTests::OnHost => {
+            let mut queue = vec![Suite::in_vm(KERNELS[0], &tunnel_test)];
+            queue.extend(bpf_on_other_kernels());
+            vec![queue]
+        }
         VmTests::Quick => {
             let mut queue = vec![Suite::in_vm(KERNELS[0], &format!("not ({SLOW_IN_VM})"))];
             queue.extend(bpf_on_other_kernels());
@@ -167,13 +195,20 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
             kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()"), Suite::cluster_in_vm(kernel)]).collect()
         }
     };
-    let in_vm = if matches!(vm_tests, VmTests::OnHost) { "none()" } else { FULL_KERNEL };
+    let in_vm = if matches!(vm_tests, VmTests::OnHost) { &tunnel_test } else { FULL_KERNEL };
     let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {LONG} | {ARTIFACTS}");
     let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
     queues.push(host);
     queues
+}
+
+/// Returns a short suite that shows whether the tests depend on which modules are loaded.
+pub(super) fn with_common_modules() -> Suite {
+    let filter = format!("{SYSTEM_TESTS} & test(/^({})/)", MODULE_SAMPLE.join("|"));
+    let suite = Suite::new("loaded modules", Kind::Vm(KERNELS[1].to_owned(), Accel::Auto), &filter);
+    Suite { modules: COMMON_MODULES, ignores_tier: true, ..suite }
 }
 
 /// Returns a short suite for the oldest kernel series, and one for the newest.

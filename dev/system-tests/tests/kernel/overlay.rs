@@ -409,8 +409,7 @@ fn route_lookup_returns_link_gateway_source_and_mtu() {
         one.netns.ip("address add fd56::1/64 dev eth0 nodad");
         let route = kernel.route_to("fd56::2".parse().unwrap()).unwrap().unwrap();
         assert_eq!((route.name.as_str(), route.mtu, route.source), ("eth0", 1500, "fd56::1".parse().ok()));
-        let lo = kernel.observe(&Netns::Host, None).unwrap();
-        assert_eq!(lo.len(), 2);
+        assert_eq!(crate::fixture::link_names(kernel, &Netns::Host).len(), 2);
     });
 }
 

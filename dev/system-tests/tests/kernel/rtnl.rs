@@ -9,7 +9,7 @@ use kernel::{Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanI
 use model::{MacAddr, MacvlanMode};
 use plan::{LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op, Route, Sysctl, SysctlFamily};
 
-use crate::fixture::{Sandbox, attachment, capture, ip, link, with_host};
+use crate::fixture::{Sandbox, attachment, capture, ip, link, link_names, with_host};
 
 const BRIDGE: LinkKind = LinkKind::Macvlan(MacvlanMode::Bridge);
 
@@ -86,7 +86,7 @@ fn link_is_created_and_configured_in_sandbox() {
         assert_eq!(read_inside(&sandbox, "net/ipv6/conf/eth0/accept_ra"), "0");
         assert!(!ip("-o link").contains(": eth0"));
         // The sandbox contains only `lo` and the new link.
-        assert_eq!(kernel.observe(&sandbox.netns(), None).unwrap().len(), 2);
+        assert_eq!(link_names(kernel, &sandbox.netns()).len(), 2);
         assert!(kernel.observe(&Netns::Host, Some(&[LinkTag(7)])).unwrap().is_empty());
     });
 }
@@ -292,7 +292,7 @@ fn duplicate_link_name_in_sandbox_is_rejected() {
         let error = exact(6).unwrap_err();
         assert_eq!(error.errno(), Some(libc::EEXIST), "{error}");
         assert!(error.is_busy());
-        assert_eq!(kernel.observe(&sandbox.netns(), None).unwrap().len(), 2);
+        assert_eq!(link_names(kernel, &sandbox.netns()).len(), 2);
     });
 }
 
@@ -470,7 +470,7 @@ fn concurrent_link_deletions_succeed() {
             }
         });
         for sandbox in &sandboxes {
-            assert_eq!(kernel.observe(&sandbox.netns(), None).unwrap().len(), 1);
+            assert_eq!(link_names(kernel, &sandbox.netns()).len(), 1);
         }
     });
 }
@@ -556,18 +556,20 @@ fn sandbox_link_indexes_start_at_two() {
         let netns = sandbox.netns();
         let add = |tag| kernel.apply(&netns, LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
         let delete = |tag| kernel.apply(&netns, LinkTag(tag), &[Op::DelLink]).unwrap();
+        // This is 2, unless kernel modules have added their own links.
+        let first = kernel.observe(&netns, None).unwrap().last().unwrap().info.index + 1;
         let created = [add(5).unwrap(), add(6).unwrap()];
-        assert_eq!(created.map(|created| created.index), [2, 3]);
+        assert_eq!(created.map(|created| created.index), [first, first + 1]);
         // Each link is found by its tag, regardless of its index.
         delete(5);
         let found = kernel.apply(&netns, LinkTag(6), &[Op::SetMtu(1400)]).unwrap().unwrap();
-        assert_eq!((found.index, found.name.as_str()), (3, "eth1"));
+        assert_eq!((found.index, found.name.as_str()), (first + 1, "eth1"));
         let again = add(7).unwrap();
-        assert!(again.index < 5, "{again:?}");
+        assert!(again.index < first + 3, "{again:?}");
         delete(6);
-        assert_eq!(kernel.observe(&netns, None).unwrap().len(), 2);
+        assert_eq!(link_names(kernel, &netns).len(), 2);
         delete(7);
-        assert_eq!(kernel.observe(&netns, None).unwrap().len(), 1);
+        assert_eq!(link_names(kernel, &netns).len(), 1);
     });
 }
 

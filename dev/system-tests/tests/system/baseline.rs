@@ -49,7 +49,8 @@ fn host_has_its_own_name_environment_and_sysctls() {
     let shell = |line| host.run("sh", ["-c", line]).unwrap().stdout;
     assert_eq!(shell("hostname; hostname -i; umask"), "nas\n127.0.1.1\n0022\n");
     assert_eq!(shell("env -u RUST_BACKTRACE | cut -d = -f 1 | sort | xargs"), "HOME LANG PATH PWD TERM\n");
-    assert_eq!(shell("cd /proc/sys/net/ipv4; cat ip_forward conf/*/rp_filter | xargs"), "0 2 2 2\n");
+    let script = "cd /proc/sys/net/ipv4/conf; cat ../ip_forward all/rp_filter default/rp_filter lo/rp_filter | xargs";
+    assert_eq!(shell(script), "0 2 2 2\n");
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl<'h> PodmanFixture<'h> {
 
     fn links(&self, container: &str) -> Vec<String> {
         let listed = self.ok(&format!("exec {container} ip -o link"));
-        listed.lines().map(|l| l.split([' ', '@', ':']).nth(2).unwrap_or_default().to_owned()).collect()
+        testkit::own_links(listed.lines().map(|l| l.split([' ', '@', ':']).nth(2).unwrap_or_default().to_owned()))
     }
 
     fn trunkline(&self, line: &str) -> String {

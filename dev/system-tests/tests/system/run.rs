@@ -69,9 +69,10 @@ fn command_runs_in_own_network_namespace() {
     let script = "ip -brief address show eth0; ip -brief link show lo; ip route show default; ls /sys/class/net";
     let output = run(&fixture, &["--rm", "--net", "mcv", "--ip", "192.168.1.20", "sh", "-c", script]);
     assert!(output.success(), "{output}");
-    for part in ["192.168.1.20/24", "LOOPBACK,UP", "default via 192.168.1.1 dev eth0", "eth0\nlo\n"] {
+    for part in ["192.168.1.20/24", "LOOPBACK,UP", "default via 192.168.1.1 dev eth0"] {
         assert!(output.stdout.contains(part), "{part} in:\n{output}");
     }
+    assert!(testkit::own_links(output.stdout.lines()).ends_with(&["eth0", "lo"]), "{output}");
     assert!(sandboxes(&fixture).is_empty(), "--rm");
 }
 

@@ -219,12 +219,9 @@ impl Host {
         self.run("sh", ["-ec", script, file, text]).map(drop)
     }
 
-    /// Returns the names of all interfaces, except those that loading the ipip or GRE module adds to every namespace.
+    /// Returns the names of all interfaces, except those that kernel modules add to every namespace.
     pub fn links(&self) -> Result<Vec<String>, Error> {
-        const FALLBACK_TUNNELS: [&str; 4] = ["tunl0", "gre0", "gretap0", "erspan0"];
-        let mut names: Vec<String> = self.netlink.links()?.iter().filter_map(name_of).collect();
-        names.retain(|name| !FALLBACK_TUNNELS.contains(&name.as_str()));
-        Ok(names)
+        Ok(crate::own_links(self.netlink.links()?.iter().filter_map(name_of)))
     }
 
     /// Returns whether the named interface exists.

@@ -73,7 +73,7 @@ fn running_container_joins_dual_stack_and_internal_networks() {
     node.ping("c1", "10.7.0.9");
     assert!(!node.inside("c1", "ip route").contains("default"));
     assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254"));
-    assert_eq!(node.inside("c1", "ls /sys/class/net").split_whitespace().collect::<Vec<_>>(), ["eth0", "lo"]);
+    assert_eq!(testkit::own_links(node.inside("c1", "ls /sys/class/net").split_whitespace()), ["eth0", "lo"]);
     node.check();
     node.docker("network disconnect inner c0");
     node.no_ping("c1", "10.7.0.9");

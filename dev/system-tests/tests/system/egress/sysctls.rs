@@ -34,7 +34,7 @@ fn sysctls_change_only_while_needed_and_survive_restart() {
     cluster.daemons[0].restart().unwrap();
     cluster.ok(0, "rm -f b");
     assert_eq!(changed("ipv6"), [""; 0]);
-    assert_eq!(cluster.ok(0, "parent ls -q"), "eth0");
+    assert_eq!(testkit::own_links(cluster.ok(0, "parent ls -q").lines()), ["eth0"]);
     cluster.ok(0, "rm -f a");
     assert_eq!(changed("ip"), [""; 0]);
 }

@@ -132,7 +132,7 @@ fn ipvlan_l3_routes_between_dual_stack_subnets() {
         assert!(routes.contains(&format!("default via {via} dev eth0")), "{routes}");
     }
     // The container has a single interface besides loopback, with ARP disabled.
-    assert_eq!(node.inside("t2", "ls /sys/class/net").split_whitespace().collect::<Vec<_>>(), ["eth0", "lo"]);
+    assert_eq!(testkit::own_links(node.inside("t2", "ls /sys/class/net").split_whitespace()), ["eth0", "lo"]);
     assert!(node.inside("t2", "ip link show eth0").contains("NOARP"));
     node.ping("t2", "192.168.12.90");
     node.ping("t3", "192.168.10.80");
