@@ -75,7 +75,12 @@ impl Choices {
     /// Returns whether `container` has the key of another application. Without a project, a key is only a name.
     fn has_taken_name(&self, container: &Container) -> bool {
         let Some(known) = self.identities.get(&container.key()) else { return false };
-        container.service().is_none() && known.runtime == container.runtime && !known.matches(container)
+        // A rollback often names the image by its ID, which says nothing about the application.
+        let is_comparable = !is_image_id(&known.program) && !is_image_id(container.application());
+        container.service().is_none()
+            && known.runtime == container.runtime
+            && is_comparable
+            && !known.matches(container)
     }
 
     /// Moves the records of the service `old` to the key `new`, or drops them.
@@ -136,6 +141,11 @@ impl Choices {
         let is_recorded = |other: &Container| known.has_name(other.runtime, &other.name);
         !is_recorded(container) && services.iter().any(|service| is_recorded(&service.container))
     }
+}
+
+/// Returns whether the `program` of a container comes from an image ID, as the runtimes print it.
+fn is_image_id(program: &str) -> bool {
+    program == "sha256" || (program.len() >= 12 && program.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn move_entry<T>(records: &mut BTreeMap<String, T>, old: &str, new: Option<&str>) {

@@ -5,11 +5,13 @@
 //! can at any time. Those show as a difference from what Trunkline has written.
 
 use kernel::Netns;
-use model::{Endpoint, EndpointId, Ipv6Sysctl, Ipv6Sysctls, Network, Stage};
+use model::{Container, Endpoint, EndpointId, Ipv6Sysctl, Ipv6Sysctls, Network, Runtime, Stage};
 
 use crate::context::Context;
 use crate::interfaces::{namespaces, sandbox};
 use crate::managers::set::Managers;
+use crate::networks::podman;
+use crate::request::EndpointRequest;
 use crate::{Error, persist};
 
 /// Reads what the container in `netns` has chosen for new interfaces.
@@ -18,6 +20,13 @@ pub(crate) fn chosen_defaults(cx: &Context, network: &Network, netns: &Netns) ->
         return Ok(Ipv6Sysctls::new());
     }
     Ok(plan::sysctls::chosen_defaults(network, cx.kernel.ipv6_sysctls(netns, "default")?))
+}
+
+/// Returns what a Podman container has configured for the requested interface. Podman writes that only at the start,
+/// and not when `podman network reload` replaces the interface.
+pub(crate) fn configured_in_podman(request: &EndpointRequest) -> Option<Ipv6Sysctls> {
+    let owner = request.owner.as_ref().filter(|owner| owner.runtime == Runtime::Podman)?;
+    podman::link_sysctls(&Container::field(&owner.container)?, request.ifname.as_ref()?)
 }
 
 /// Returns the container's own sysctls for an endpoint whose interface is about to appear in `netns`.
@@ -76,7 +85,7 @@ fn read(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<Ipv6Sysc
     Ok(sysctls)
 }
 
-/// Saves `sysctls` as the container's own, without waiting for a shared store. The caller must hold the endpoint's lock.
+/// Saves `sysctls` as the container's own, without waiting for a shared store. The caller holds the endpoint's lock.
 pub(crate) fn record(
     cx: &Context,
     managers: &Managers,

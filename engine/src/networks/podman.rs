@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use model::{ErrorCode, Name};
+use model::{ErrorCode, Ipv6Sysctl, Ipv6Sysctls, LinkName, Name};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -120,6 +120,21 @@ pub fn podman_has_net_admin(id: &Name) -> Option<bool> {
     let config: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
     let bounding = config["process"]["capabilities"]["bounding"].as_array();
     Some(bounding.is_some_and(|capabilities| capabilities.iter().any(|name| name == "CAP_NET_ADMIN")))
+}
+
+/// Returns the IPv6 sysctls that root's Podman container `id` has configured for its interface `link`, if it has run.
+pub(crate) fn link_sysctls(id: &Name, link: &LinkName) -> Option<Ipv6Sysctls> {
+    let bytes = read_json(&oci_config(id)?).ok()??;
+    let config: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+
+    let mut sysctls = Ipv6Sysctls::new();
+    for sysctl in Ipv6Sysctl::ALL {
+        let text = config["linux"]["sysctl"][format!("net.ipv6.conf.{link}.{}", sysctl.key())].as_str();
+        if let Some(value) = text.and_then(|text| text.parse().ok()) {
+            sysctls.insert(sysctl, value);
+        }
+    }
+    Some(sysctls)
 }
 
 fn oci_config(id: &Name) -> Option<PathBuf> {

@@ -118,6 +118,8 @@ fn namesake_with_another_image_inherits_neither_a_url_nor_a_choice() {
 fn service_keeps_its_url_with_another_tag_or_a_rebuilt_image() {
     for (old, new) in [
         ("app image=example/wiki:2", "app image=ghcr.io/other/wiki:3"),
+        ("app image=wiki", "app image=sha256:3f9a02c177b0"),
+        ("app image=3f9a02c177b0", "app image=wiki"),
         ("a/web image=a-web", "b/web image=b-web"),
         ("a/web image=wiki", "a/web image=wiki-next"),
     ] {

@@ -190,6 +190,7 @@ pub(super) fn acquire_addresses(
     if request.exposed.is_none() {
         let chosen = sysctls::chosen_defaults(cx, network, &namespaces::netns_of(&workload.namespace));
         request.sysctls.extend(chosen.map_err(Error::kernel("attach to network", &network.name))?);
+        request.sysctls.extend(sysctls::configured_in_podman(&workload.request).unwrap_or_default());
     }
     managers.host_access.make_way(cx, network, &workload.addresses())?;
     if let Some(mac) = request.mac {

@@ -23,6 +23,8 @@ use crate::{Error, persist, request, schema, system};
 
 /// How long Docker may take to configure an interface after moving it into a container, in milliseconds.
 const HANDOFF_SETUP_MS: u64 = 5000;
+/// The smallest MTU at which an interface has IPv6 (RFC 8200 section 5).
+const MIN_IPV6_MTU: u32 = 1280;
 
 fn key(network: &NetworkId) -> String {
     format!("{}{network}/", schema::PENDING_UPDATES)
@@ -235,6 +237,10 @@ fn update_link(
             && mtu != observed.info.mtu
         {
             ops.push(Op::SetMtu(mtu));
+            // Below this MTU, the kernel discards the interface's IPv6 settings, including that IPv6 is off.
+            if observed.info.mtu < MIN_IPV6_MTU && mtu >= MIN_IPV6_MTU {
+                ops.extend(to.sysctls.iter().cloned().map(Op::SetSysctl));
+            }
         }
     }
     if ops.is_empty() {

@@ -56,14 +56,20 @@ fn ranked_networks(
     let mut ranked = Vec::new();
     for network in networks.iter().filter(|network| container.has_network(&network.name)) {
         let definition = Definition::inspect(docker, network)?;
-        if definition.offers_default_route(ipv6) {
+        if definition.offers_default_route(ipv6) && !(ipv6 && lacks_ipv6(container, &network.name)) {
             ranked.push(definition);
         }
     }
 
     ranked.sort_by_key(|network| {
-        let is_dual_stack = network.offers_default_route(!ipv6);
+        let is_dual_stack = network.offers_default_route(!ipv6) && !lacks_ipv6(container, &network.name);
         (Reverse(container.gateway_priority(&network.name)), !is_dual_stack, network.name.clone())
     });
     Ok(ranked)
+}
+
+/// Returns whether a running container has only IPv4 on `network`, as when it has disabled IPv6.
+fn lacks_ipv6(container: &Container, network: &str) -> bool {
+    let has = |field| !container.endpoint_field(network, field).is_empty();
+    has("IPAddress") && !has("GlobalIPv6Address")
 }
