@@ -24,7 +24,7 @@ fn macvlan_attach_performs_only_expected_calls() {
     fixture.process.take_calls();
     fixture.connect("n", "a", EndpointSpec::default()).unwrap();
     // The last two look for a network of the runtime's own, whose replies would need routing rules.
-    let expected = ["namespace", "apply", "watch_sandbox", "announce", "observe", "routing_rules"];
+    let expected = ["namespace", "ipv6_sysctls", "apply", "watch_sandbox", "announce", "observe", "routing_rules"];
     assert_eq!(fixture.process.take_calls(), expected);
     let log = fixture.process.store.log().split_off(commits);
     assert_eq!(log.len(), 1, "{log:?}");

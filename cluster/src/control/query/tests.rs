@@ -145,7 +145,7 @@ fn error_names_the_port_of_a_closed_or_silent_host() {
     for error in [refused, call()] {
         assert_eq!(error.code, ErrorCode::ClusterUnreachable);
         assert!(error.message.contains("host b"), "{error}");
-        assert!(error.message.contains("port 7947"), "{error}");
+        assert!(error.message.contains("ports 7947, 7948 and 7949"), "{error}");
     }
 }
 

@@ -47,6 +47,13 @@ impl<'h> PodmanFixture<'h> {
         self.json(&format!("inspect {container}"))[0]["NetworkSettings"]["Networks"][network].clone()
     }
 
+    /// Lets the daemon on `host` find the containers' files. This Podman has its own root file system.
+    fn share_storage(&self, host: &Host) {
+        let storage = self.podman.root().join("var/lib/containers/storage");
+        let config = format!("[storage]\ngraphroot = {storage:?}");
+        host.run("sh", ["-c", "echo \"$0\" >/etc/containers/storage.conf", &config]).unwrap();
+    }
+
     fn links(&self, container: &str) -> Vec<String> {
         let listed = self.ok(&format!("exec {container} ip -o link"));
         testkit::own_links(listed.lines().map(|l| l.split([' ', '@', ':']).nth(2).unwrap_or_default().to_owned()))
@@ -419,9 +426,7 @@ fn overlay_connects_containers_on_two_hosts() {
 fn check_names_containers_that_did_not_start_again() {
     let (_switch, host, _router) = lan();
     let fixture = PodmanFixture::start(&host, &[]);
-    let storage = fixture.podman.root().join("var/lib/containers/storage");
-    let config = format!("[storage]\ngraphroot = {storage:?}");
-    host.run("sh", ["-c", "echo \"$0\" >/etc/containers/storage.conf", &config]).unwrap();
+    fixture.share_storage(&host);
     fixture.ok("network create -d trunkline-macvlan -o parent=eth0 --subnet 192.168.1.0/24 lan");
     fixture.ok("network create -d trunkline-macvlan --subnet 10.1.0.0/24 -o parent=eth0 other");
     fixture.run("running", "--network other");
@@ -443,4 +448,21 @@ fn check_names_containers_that_did_not_start_again() {
     fixture.ok(&advice::arguments(&findings(), "podman start web"));
     fixture.ok("rm db");
     fixture.check();
+}
+
+#[test]
+fn ipv6_stays_disabled_on_an_interface_that_is_replaced_or_reset() {
+    let (_switch, host, _router) = lan();
+    let fixture = PodmanFixture::start(&host, &[]);
+    fixture.share_storage(&host);
+    fixture.ok("network create -d trunkline-macvlan -o parent=eth0 -o accept_ra=true --subnet 192.168.1.0/24 lan");
+    fixture.run("vpn", "--network lan --sysctl net.ipv6.conf.eth0.disable_ipv6=1");
+    let setting = || fixture.ok("exec vpn cat /proc/sys/net/ipv6/conf/eth0/disable_ipv6");
+
+    fixture.ok("network reload vpn");
+    assert_eq!(setting().trim(), "1");
+
+    fixture.trunkline("network update -o mtu=1200 lan");
+    fixture.trunkline("network update -o mtu=1500 lan");
+    assert_eq!(setting().trim(), "1");
 }

@@ -29,7 +29,8 @@ fn create_network_request_converts_to_spec() {
     let network = parse_network(body).unwrap();
     assert_eq!((network.id.as_str(), network.existing, network.spec.name.as_str()), ("f0e1", None, "mcv"));
     assert_eq!(network.spec.subnets, ["192.168.215.0/24", "192.168.217.0/24", "fd00:215::/64"]);
-    assert_eq!(network.spec.gateways, ["192.168.215.1"]);
+    // A subnet's own address means that it has no gateway.
+    assert_eq!(network.spec.gateways, ["192.168.215.1", "192.168.217.0"]);
     assert_eq!(network.spec.aux_addresses["router"], "192.168.215.2");
     assert!(network.spec.ipv6);
     assert!(network.spec.internal);
@@ -113,7 +114,7 @@ fn request(options: Value, pool: &str, gateway: &str) -> Value {
 fn create_network_selects_gateway() {
     for (options, pool, reserved, expected) in [
         (json!({}), "192.0.2.0/24", "192.0.2.1/24", &["192.0.2.1"][..]),
-        (json!({}), "192.0.2.0/24", "192.0.2.0/24", &[]),
+        (json!({}), "192.0.2.0/24", "192.0.2.0/24", &["192.0.2.0"]),
         (json!({}), "192.0.2.0/31", "192.0.2.0/31", &["192.0.2.0"]),
         (json!({}), "2001:db8::/127", "2001:db8::/127", &["2001:db8::"]),
         (json!({ "gateway": "fe80::1" }), "2001:db8::/64", "2001:db8::1/64", &["fe80::1"]),

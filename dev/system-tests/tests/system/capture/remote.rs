@@ -84,7 +84,7 @@ fn capture_works_with_consul_and_ends_when_the_host_is_lost() {
         .unwrap();
     let report = capture.wait(1);
     assert!(report.contains("[cluster_unreachable]"), "{report}");
-    assert!(report.contains("port 7947"), "{report}");
+    assert!(report.contains("ports 7947, 7948 and 7949"), "{report}");
     until!(capture_threads(&cluster.daemons[1]) == 0);
 
     // The local packets are enough for the count long before the silent host times out.

@@ -31,14 +31,13 @@ fn voter_counts_only_while_it_takes_part_in_the_quorum() {
         assert!(status.contains("7947, 7948 and 7949"), "{status}");
     }
 
-    // Without the store, h2 does not learn of a new container, whichever host is asked.
+    // Without the store, h2 cannot know that no container has an address.
     close_ports(&underlay.hosts[2], "7948");
     until!(cluster.host_status(0, 2) != "alive");
-    cluster.ok(0, "run -d --net net --name fresh sleep 3600");
+    until!(unwrapped(&cluster.cli(2, "explain c2 10.9.0.99").stdout).contains("h2 has lost the store"));
     for host in [0, 2] {
-        let report = unwrapped(&cluster.cli(host, "explain c2 fresh").stdout);
-        assert!(report.contains("Known: ") && report.contains("store"), "{report}");
-        assert!(!report.contains("spelling"), "{report}");
+        let report = cluster.cli(host, "explain c2 10.9.0.99").stdout;
+        assert!(report.contains("\nKnown: "), "{report}");
     }
 
     // The finding ends without another check.

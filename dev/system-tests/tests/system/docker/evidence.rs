@@ -1,6 +1,6 @@
 //! Tests that no command calls something healthy without evidence, or against the daemon's knowledge.
 
-use testkit::{Host, until};
+use testkit::until;
 
 use crate::fixtures::docker::{DockerHost, lan};
 use crate::fixtures::host::unwrapped;
@@ -27,9 +27,9 @@ fn tunnel_to_an_unknown_peer_is_not_tested_and_its_settings_are_named() {
 
 #[test]
 fn status_shows_a_warning_until_its_cause_is_gone() {
-    let host = Host::new("host").unwrap();
+    let (host, _router) = lan();
     let node = DockerHost::start(&host);
-    node.docker("network create -d trunkline-macvlan --internal --subnet 10.9.0.0/24 inner");
+    node.docker("network create -d trunkline-macvlan -o parent=eth0 --internal --subnet 10.9.0.0/24 inner");
     node.start_container("--net inner --health-cmd false --health-interval 1s --health-retries 1", "db");
     until!(output(&node, "status").contains("container_not_ready"));
 

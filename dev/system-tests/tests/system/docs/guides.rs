@@ -104,7 +104,7 @@ fn migration_page_works() {
     for network in ["old-front", "old-back"] {
         host1.ok(&format!("docker network create -d overlay --attachable {network}"));
     }
-    host1.ok("docker run -d --name api --network old-front --network old-back nginx");
+    host1.ok("docker run -d --name api --network old-front nginx && docker network connect old-back api");
 
     // The other reader has the page's Compose file without its two changes.
     let host2 = docker_host(&lan.host2);

@@ -75,16 +75,6 @@ pub(super) fn disabled_ipv6(scene: &Scene<'_>) -> Outcome {
     }
 
     scene.network("lan", "macvlan", &format!("{SUBNET} --opt=accept_ra=true"))?;
-    if scene.kind == Runtime::Podman {
-        let vpn = start_with(scene, "vpn", "lan", "eth0.disable_ipv6", "1")?;
-        scene.runtime.disconnect("vpn", "lan")?;
-        scene.runtime.connect("vpn", "lan")?;
-        ensure!(!has_ipv6(&vpn), "IPv6 has returned with a new interface");
-
-        scene.trunkline("network update -o mtu=1200 lan")?;
-        scene.trunkline("network update -o mtu=1500 lan")?;
-        ensure!(!has_ipv6(&vpn), "IPv6 has returned with a larger MTU");
-    }
     let router = start_with(scene, "router", "lan", "default.accept_ra", "2")?;
     until!(scene.check().is_ok());
     parent.replace();
