@@ -3,9 +3,11 @@
 //! On an overlay with `remote` or `group`, a gateway means a real router behind the tunnel. Using an invented one would
 //! replace egress and published ports with a dead route, and ignoring a named one would bypass the user's firewall.
 
+use std::collections::BTreeMap;
+
 use engine::Engine;
 use ipnet::IpNet;
-use model::{DriverKind, Subnet};
+use model::{DriverKind, Family, Subnet};
 
 use super::{GATEWAY, INTERNAL, NETWORK};
 use crate::wire::CreateNetwork;
@@ -17,16 +19,25 @@ pub(super) fn must_be_named(kind: DriverKind, request: &CreateNetwork) -> Result
     Ok(kind == DriverKind::Overlay && model::option::names_peers(&options) && !options.contains_key(NETWORK))
 }
 
+/// Returns whether `-o gateway` names a gateway in `family`.
+pub(super) fn is_named_by_option(options: &BTreeMap<String, String>, family: Family) -> bool {
+    let gateway = options.get(GATEWAY).and_then(|text| text.parse().ok());
+    gateway.is_some_and(|address| Family::of(address) == family)
+}
+
 /// Clears each gateway of `request` that the user did not name. Fails if that cannot be known.
 pub(super) fn keep_only_named(engine: &Engine, session: &Session, request: &mut CreateNetwork) -> Result<(), Error> {
     let options = super::driver_options(&request.options)?;
-    if session.take_declined_gateway(&options) {
-        return Ok(());
-    }
-
-    let is_settled = options.contains_key(GATEWAY) || super::flag(&request.options, INTERNAL);
+    let has_declined = session.take_declined_gateway(&options);
+    let is_internal = super::flag(&request.options, INTERNAL);
     for data in request.ipv4.iter_mut().chain(&mut request.ipv6) {
         let Ok(gateway) = data.gateway.parse::<IpNet>() else { continue };
+        let has_option = is_named_by_option(&options, Family::of(gateway.addr()));
+        if has_declined && !has_option {
+            continue;
+        }
+
+        let is_settled = has_option || is_internal;
         if super::is_foreign(data) && !is_settled {
             let address = gateway.addr();
             return Err(super::invalid_option(&format!(

@@ -103,8 +103,13 @@ fn check_gateway_allocation(session: &Session, kind: DriverKind, body: &[u8]) ->
         return Ok(response(&json!({})));
     }
 
-    session.decline_gateway(driver_options(&request.options)?);
-    Ok(response(&json!({ "SkipIPv4": true, "SkipIPv6": true })))
+    // Docker does not know `-o gateway`, which usually names the first address. Without a reservation, it would give
+    // that address to the first container.
+    let options = driver_options(&request.options)?;
+    let skips_ipv4 = !gateways::is_named_by_option(&options, model::Family::Ipv4);
+    let skips_ipv6 = !gateways::is_named_by_option(&options, model::Family::Ipv6);
+    session.decline_gateway(options);
+    Ok(response(&json!({ "SkipIPv4": skips_ipv4, "SkipIPv6": skips_ipv6 })))
 }
 
 fn create_network(
