@@ -138,8 +138,10 @@ fn run(cx: &RunContext<'_>, test: &Test, subject: &str) -> bool {
 
     let is_applicable = outcome != Outcome::NotApplicable;
     cx.note(test, subject, &outcome);
-    // `check` lists a test without a result as not tested. A view cannot, so it keeps the last result.
-    let is_void = cx.scope == Scope::Host && matches!(outcome, Outcome::Unknown(_));
+    // An audit without a result, as when Docker hangs, is no evidence that its warnings have ended.
+    let is_void = matches!(outcome, Outcome::Unknown(_))
+        && subject.is_empty()
+        && cx.diagnosis().faults_of(test.name, subject).iter().any(|fault| fault.finding.code.is_warning());
     // Shutdown cuts exchanges short, which looks like a failure.
     if !is_void && !cx.diagnosis().is_stopping() {
         cx.diagnosis().record(test.name, subject, started, outcome);
