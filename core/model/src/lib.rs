@@ -98,7 +98,7 @@ pub use problem::Problem;
 pub use range::AddressRange;
 pub use resolver::{ResolvConf, Resolver};
 pub use sandbox::{NamespaceId, Sandbox, SandboxProcess, SandboxStatus};
-pub use spec::{NetworkSpec, Resolved};
+pub use spec::{MIN_IPV6_MTU, NetworkSpec, Resolved};
 pub use subject::Subject;
 pub use subnet::{ClaimPrefix, Subnet, SubnetSpace};
 pub use sysctl::{Ipv6Sysctl, Ipv6Sysctls};

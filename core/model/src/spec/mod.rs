@@ -19,8 +19,8 @@ use crate::{Driver, DriverKind, Error, IpvlanFlag, MacvlanMode, Name, NameKind, 
 /// The number of times that Docker announces a new address.
 const DOCKER_ANNOUNCEMENTS: u32 = 3;
 
-/// The smallest MTU that IPv6 works with (RFC 8200 section 5).
-const MIN_IPV6_MTU: u32 = 1280;
+/// The smallest MTU, in bytes, at which an interface has IPv6 (RFC 8200 section 5).
+pub const MIN_IPV6_MTU: u32 = 1280;
 
 /// A network definition. The fields correspond to the flags of `trunkline network create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,8 @@ use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
 use ledger::Holder;
 use model::{
-    Attachment, Driver, EndpointId, Lease, LeaseClient, MacAddr, Name, Network, Parent, Problem, Resolved, VlanStep,
+    Attachment, Driver, EndpointId, Lease, LeaseClient, MIN_IPV6_MTU, MacAddr, Name, Network, Parent, Problem,
+    Resolved, VlanStep,
 };
 use plan::LinkInfo;
 
@@ -28,9 +29,8 @@ use crate::{Error, request, system};
 
 /// Maximum number of leases to request when the offered addresses turn out to be in use.
 const MAX_ATTEMPTS: usize = 3;
-/// Minimum MTUs in bytes for IPv4 (RFC 791 section 3.1) and IPv6 (RFC 8200 section 5).
+/// The minimum MTU for IPv4, in bytes (RFC 791 section 3.1).
 const MIN_IPV4_MTU: u32 = 576;
-const MIN_IPV6_MTU: u32 = 1280;
 
 /// The result of asking for an offer.
 pub(crate) struct Discovery {

@@ -1,7 +1,7 @@
 //! Creates and repairs the interface that connects an endpoint to the egress bridge.
 
 use kernel::{LinkRef, Netns};
-use model::{Endpoint, Network};
+use model::{Endpoint, MIN_IPV6_MTU, Network};
 use plan::Op;
 use plan::port_filter::Role;
 
@@ -13,8 +13,6 @@ use crate::interfaces::{host_ip, namespaces, protect};
 use crate::managers::egress::{EgressManager, bridge};
 use crate::port_filter::{Interface, PortId, Segment};
 
-/// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
-const MIN_MTU: u32 = 1280;
 /// Maximum MTU of a veth, in bytes. That of a route through the loopback interface is larger.
 const MAX_MTU: u32 = 65535;
 
@@ -34,7 +32,7 @@ impl EgressManager {
 
         let observed = cx.kernel.observe(&netns, Some(&[plan.link.tag])).map_err(&failed)?.pop();
         if observed.is_none() {
-            plan.link.mtu = host_ip::default_route_mtu(cx).filter(|mtu| (MIN_MTU..=MAX_MTU).contains(mtu));
+            plan.link.mtu = host_ip::default_route_mtu(cx).filter(|mtu| (MIN_IPV6_MTU..=MAX_MTU).contains(mtu));
         }
 
         let ops = plan::restore(&plan, observed.as_ref());

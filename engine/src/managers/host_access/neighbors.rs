@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network, Subject};
+use model::{Endpoint, FindingCode, MIN_IPV6_MTU, Network, Subject};
 use plan::{LinkTag, Neighbor, Op};
 
 use crate::context::Context;
@@ -17,9 +17,6 @@ use crate::interfaces::sandbox::SandboxLinks;
 use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan_sources};
 use crate::registry::host_gateway;
 use crate::{Error, findings};
-
-/// The lowest MTU of an interface that has IPv6 (RFC 8200 section 5).
-const MIN_IPV6_MTU: u32 = 1280;
 
 /// Returns the changes that a container's entries need. Entries with other MAC addresses belong to the container.
 fn drift(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Result<Vec<Op>, kernel::Error> {

@@ -6,7 +6,7 @@
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, Network, NetworkId, Problem, Stage, Subject};
+use model::{Endpoint, EndpointId, FindingCode, MIN_IPV6_MTU, Network, NetworkId, Problem, Stage, Subject};
 use plan::Op;
 use store::Txn;
 
@@ -23,8 +23,6 @@ use crate::{Error, persist, request, schema, system};
 
 /// How long Docker may take to configure an interface after moving it into a container, in milliseconds.
 const HANDOFF_SETUP_MS: u64 = 5000;
-/// The smallest MTU at which an interface has IPv6 (RFC 8200 section 5).
-const MIN_IPV6_MTU: u32 = 1280;
 
 fn key(network: &NetworkId) -> String {
     format!("{}{network}/", schema::PENDING_UPDATES)
