@@ -18,11 +18,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// symlink at the old path.
 const SERVERS: [&str; 3] = ["/usr/libexec/virtiofsd", "/usr/bin/virtiofsd", "/usr/lib/qemu/virtiofsd"];
 
-/// The start of a command line that is killed when the spawning thread exits, and that has its own session.
+/// The start of a command line that is killed when the spawning thread exits, and that gets the CPU before other tests.
 ///
-/// The kernel shares CPU time between sessions (sched(7), "autogroup"). Without its own, the machine would split one
-/// share with all other tests, while each of their containers gets a whole one.
-pub(super) const CHILD_PREFIX: [&str; 5] = ["setpriv", "--pdeathsig", "KILL", "--", "setsid"];
+/// The guest's clock keeps running while it waits for the CPU. With only an equal share next to dozens of containers,
+/// it runs several times slower, and programs in it miss their deadlines.
+pub(super) const CHILD_PREFIX: [&str; 9] =
+    ["setpriv", "--pdeathsig", "KILL", "--", "setsid", "sh", "-c", RAISE_PRIORITY, "sh"];
+
+/// A script that runs its arguments with a higher priority, if that is permitted. Depending on its configuration, the
+/// kernel shares CPU time between sessions (sched(7), "autogroup") or between threads, so this raises both.
+const RAISE_PRIORITY: &str = r#"echo -10 2>/dev/null >/proc/self/autogroup; exec nice -n -10 "$@""#;
 
 /// Returns the path of virtiofsd, or `None` if it is not installed.
 pub(super) fn server() -> Option<PathBuf> {
