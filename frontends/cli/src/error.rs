@@ -115,12 +115,18 @@ pub(crate) enum Error {
     /// The user did not confirm `cluster recover`.
     #[error("recovery was not confirmed; hint: power off the old voters, then answer yes or pass --yes")]
     NotConfirmed,
-    /// The daemon did not respond to `check` in time.
+    /// The daemon did not accept a request in time.
     #[error(
         "the daemon did not respond within {seconds} seconds; hint: at boot, it waits until the network is online, \
          so check the router and the cable, and otherwise the daemon's log"
     )]
     NoResponse { seconds: u64 },
+    /// The daemon is running, but did not send the result of `check` in time.
+    #[error(
+        "the daemon is running, but sent no result within {seconds} seconds; hint: check this host's load and the \
+         daemon's log, and try again"
+    )]
+    NoResult { seconds: u64 },
     /// `setup`, `expose` or `network migrate` cannot continue.
     #[error("{message}")]
     Setup { code: ErrorCode, message: String },
@@ -151,7 +157,7 @@ impl Error {
             Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {
                 ErrorCode::IoError
             }
-            Self::NoResponse { .. } => ErrorCode::DaemonUnreachable,
+            Self::NoResponse { .. } | Self::NoResult { .. } => ErrorCode::DaemonUnreachable,
             Self::Web(_) => ErrorCode::IoError,
             Self::Exists { .. } | Self::UnmanagedFile { .. } => ErrorCode::FileExists,
             Self::Preparation(_) | Self::CommandNotFound { .. } | Self::CommandNotExecutable { .. } => {

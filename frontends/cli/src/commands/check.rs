@@ -104,7 +104,11 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         send_within(session, call::version(), START_TIMEOUT)?;
     }
     let (call, limit) = if args.peers { (call::check_peers(), PEERS_TIMEOUT) } else { (call::check(), TIMEOUT) };
-    let report = with_progress("Testing traffic", || send_within(session, call, limit))?;
+    let report = match with_progress("Testing traffic", || send_within(session, call, limit)) {
+        // The daemon has responded above, so it is not waiting for the network.
+        Err(Error::NoResponse { seconds }) => return Err(Error::NoResult { seconds }),
+        result => result?,
+    };
 
     let mut problems = report.findings.clone();
     problems.retain(|finding| finding.code.is_fault());
