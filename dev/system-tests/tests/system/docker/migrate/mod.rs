@@ -312,6 +312,22 @@ fn second_run_finishes_after_a_lost_response_at_any_step() {
 }
 
 #[test]
+fn resumed_migration_does_not_list_a_removed_container() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    populate(&node);
+
+    // Docker fails after it has removed the network.
+    let (output, _) = proxy::migrate(&node, "lan", Fault::Outage, 6);
+    assert_eq!(node.docker("network ls -q --filter name=lan"), "", "{output:?}");
+    node.docker("rm -f dynamic");
+
+    let summary = node.ok("network migrate lan");
+    assert!(summary.contains("and 2 containers") && !summary.contains("dynamic"), "{summary}");
+    node.check();
+}
+
+#[test]
 fn settings_survive_a_failed_return_and_new_containers() {
     let (host, _router) = lan();
     let node = DockerHost::start(&host);

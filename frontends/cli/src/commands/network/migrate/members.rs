@@ -80,7 +80,6 @@ pub(super) fn list(
     let containers = docker.client.containers(all).map_err(docker::failed("list Docker's containers"))?;
 
     let mut members = saved;
-    members.retain(|member| containers.iter().any(|container| container.id == member.id));
     for summary in &containers {
         if !summary.networks().any(|(key, _)| key == definition.name || is_by_id(key, network_id, &networks)) {
             continue;

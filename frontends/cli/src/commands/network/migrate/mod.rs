@@ -134,8 +134,12 @@ fn find_network(docker: &Docker, reference: &str) -> Result<Option<NetworkSummar
     Ok(networks.pop())
 }
 
-/// Updates an unfinished migration. Containers may have joined since, or the user may have recreated the network.
+/// Updates an unfinished migration. Containers may have come and gone, or the user may have recreated the network.
 fn refresh(docker: &Docker, mut migration: Migration) -> Result<Migration, Error> {
+    let all = true;
+    let containers = docker.client.containers(all).map_err(docker::failed("list Docker's containers"))?;
+    migration.members.retain(|member| containers.iter().any(|container| container.id == member.id));
+
     let Some(network) = docker.network(&migration.definition.name)? else { return Ok(migration) };
     if network.driver != migration.definition.driver_name(Driver::Trunkline) {
         migration.definition = Definition::read(docker, &network)?;
