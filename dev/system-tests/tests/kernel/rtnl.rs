@@ -549,7 +549,7 @@ fn sandbox_destruction_is_reported_when_inodes_are_reused() {
 }
 
 #[test]
-fn sandbox_link_indexes_start_at_two() {
+fn sandbox_link_indexes_start_low() {
     with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);

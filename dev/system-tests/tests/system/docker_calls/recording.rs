@@ -155,6 +155,11 @@ fn docker_makes_the_recorded_calls() {
     let node = DockerHost { host: &host, daemon, dockerd };
     let _dns = testkit::DnsServer::start(&node.daemon, &[]).unwrap();
     set_up(&node.daemon);
+    // The test container of `setup` is gone before its files can be saved, so its calls could not be replayed.
+    let is_creation = |entry: &Value| entry["method"] == "NetworkDriver.CreateNetwork";
+    let created = entries.lock().unwrap().iter().position(is_creation).unwrap();
+    entries.lock().unwrap().truncate(created + 1);
+
     run_service(&node, &entries);
     let is_update = env::var_os("UPDATE_RECORDING").is_some();
     if is_update || node.dockerd.version().unwrap() >= 29 {
