@@ -74,9 +74,7 @@ jobs:
         run: |
           mkdir guide
           tar -xzf artifacts/trunkline-guide-*.tar.gz -C guide --strip-components=1
-          script=$GITHUB_SERVER_URL/$GH_REPO/releases/latest/download/install.sh
-          echo "To install the latest release, run \`curl -fsSL $script | sudo sh\`." >notes.md
-          awk '/^## / { section++; next } section == 1' CHANGELOG.md >>notes.md
+          packaging/release/notes.sh "$GITHUB_SERVER_URL/$GH_REPO" "$GITHUB_REF_NAME" >notes.md
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: guide
