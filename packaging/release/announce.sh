@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the README and the guide name the downloads of the GitHub repository $1. Run it once, before the first tag.
+# Makes the README and the guide name the downloads of the GitHub repository $1. Run it once, before the first release.
 set -eu
 case ${1-} in
 */*/* | *[!A-Za-z0-9/._-]*) repository= ;;
@@ -9,6 +9,10 @@ case ${1-} in
 esac
 [ -n "$repository" ] || { echo "usage: $0 OWNER/REPOSITORY" >&2; exit 2; }
 cd "$(dirname "$0")/../.."
+if ! grep -q '^There are no downloads yet' README.md; then
+    echo "README.md already names the downloads; to name others, revert that change first" >&2
+    exit 1
+fi
 
 command="curl -fsSL https://github.com/$repository/releases/latest/download/install.sh | sudo sh"
 sed -i -e "s,^There are no downloads yet\. *,To install the latest release instead\, without Rust:\n\`$command\`.\n," \

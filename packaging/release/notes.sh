@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the release notes for the tag $2 of the repository at the URL $1, from the first section of the changelog.
+# Prints the release notes for the tag $2 of the repository at the URL $1, from its section of the changelog.
 set -eu
 [ $# = 2 ] || { echo "usage: $0 URL TAG" >&2; exit 2; }
 cd "$(dirname "$0")/../.."
@@ -11,4 +11,5 @@ case $2 in
 esac
 
 # The notes are shown outside the repository's tree, so links to its files must be absolute.
-awk '/^## / { section++; next } section == 1' CHANGELOG.md | sed -E "s,\]\(([^):]+)\),]($1/blob/$2/\1),g"
+awk -v version="${2#v}" '/^## / { section = $2; next } section == version' CHANGELOG.md |
+    sed -E "s,\]\(([^):]+)\),]($1/blob/$2/\1),g"

@@ -73,7 +73,8 @@ pub(crate) fn build_in(directory: &Path, programs: &Path, page: &Path, packing: 
 pub(crate) fn pack(contents: &Contents<'_>, directory: &Path) -> Result<PathBuf, Error> {
     let version = package_version(env!("CARGO_PKG_VERSION"));
     let architecture = contents.architecture.name();
-    let name = format!("trunkline_{version}_{architecture}");
+    // GitHub renames an uploaded file with `~` in its name, which would then match neither checksums nor apt's index.
+    let name = format!("trunkline_{}_{architecture}", env!("CARGO_PKG_VERSION"));
     let tree = contents.stage(directory.join(&name))?;
     let debian = cargo::root().join("packaging/debian");
     tree.copy(&debian.join("copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;

@@ -78,7 +78,9 @@ fn check_tag(tag: &str) -> Result<(), Error> {
     if tag != format!("v{VERSION}") || !has_heading {
         return Err(Error::Usage(format!("the tag must be v{VERSION}, and CHANGELOG.md needs a heading {VERSION}")));
     }
-    if read("README.md")?.contains("There are no downloads yet") {
+    // The announced command installs the latest release, which a prerelease never is.
+    let is_prerelease = VERSION.contains('-');
+    if !is_prerelease && read("README.md")?.contains("There are no downloads yet") {
         let hint = "run `packaging/release/announce.sh OWNER/REPOSITORY`, and tag the result";
         return Err(Error::Usage(format!("README.md says that there are no downloads\nhint: {hint}")));
     }

@@ -16,6 +16,8 @@ pub(super) fn pack(contents: &Contents<'_>, output: &Path) -> Result<(), Error> 
     let mut macros = vec![
         format!("_topdir {}", scratch.path().display()),
         format!("_rpmdir {}", output.display()),
+        // Like that of the Debian package, the file's name must not have the `~` of a prerelease.
+        format!("_build_name_fmt trunkline-{VERSION}-%%{{RELEASE}}.%%{{ARCH}}.rpm"),
         format!("tree {}", tree.root().display()),
         format!("packaging {}", packaging.display()),
         format!("trunkline_version {}", deb::package_version(VERSION)),
