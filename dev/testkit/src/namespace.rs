@@ -32,6 +32,14 @@ impl Sandbox {
         Ok(Self { file: file.map_err(Error::io("open a network namespace"))? })
     }
 
+    /// Returns the names of the interfaces, without those that kernel modules have added.
+    pub fn link_names(&self) -> Result<Vec<String>, Error> {
+        let table = self.enter(|| fs::read_to_string("/proc/thread-self/net/dev"))?;
+        let table = table.map_err(Error::io("list the interfaces"))?;
+        let names = table.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.trim().to_owned());
+        Ok(crate::own_links(names))
+    }
+
     /// Sends a raw Ethernet frame on an interface in this namespace.
     pub fn send(&self, link: &str, frame: &[u8]) -> Result<(), Error> {
         self.enter(|| capture::send(link, frame))?.map_err(Error::io("send a frame"))

@@ -59,9 +59,7 @@ impl Container {
 
     /// Returns the names of all interfaces except loopback.
     pub(super) fn links(&self) -> Vec<String> {
-        let table = self.sandbox.enter(|| fs::read_to_string("/proc/thread-self/net/dev").unwrap()).unwrap();
-        let names = table.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.trim().to_owned());
-        names.filter(|name| name != "lo").collect()
+        self.sandbox.link_names().unwrap().into_iter().filter(|name| name != "lo").collect()
     }
 
     /// Sends a datagram to `other`, and returns whether it or an earlier one has arrived.
