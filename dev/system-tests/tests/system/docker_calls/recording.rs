@@ -151,6 +151,8 @@ fn docker_makes_the_recorded_calls() {
         }
     });
 
+    // Starting Docker can replace this host's libraries, which would break a program that is still loading them.
+    until!(host.output("test", ["-S", "/run/docker/plugins/trunkline-macvlan.sock"]).unwrap().success());
     let dockerd = Dockerd::start_with(&host, &["--host", "unix:///run/docker.sock"]).unwrap();
     let node = DockerHost { host: &host, daemon, dockerd };
     let _dns = testkit::DnsServer::start(&node.daemon, &[]).unwrap();
