@@ -31,7 +31,7 @@ const INSTRUCTIONS: &str = "
 Paste the README's examples, starting with `sudo trunkline expose --all`.
 Change machines with `goto NAME`, and edit with `vi`. Leave with `exit`, which removes everything.
 The machines share your kernel and cannot restart, so `reboot` and `poweroff` also end the demo.
-The images are busybox (also as alpine) and stand-ins for Home Assistant and, on host1, Jellyfin and Paperless.
+Docker's images are busybox (also as alpine) and stand-ins for Home Assistant and, on host1, Jellyfin and Paperless.
 Open .local URLs on the laptop. No browser reaches `trunkline web` here, so see it with `cargo xtask demo --web`.
 There is no internet. A simulated host beyond the router answers pings to 1.1.1.1.";
 
@@ -101,6 +101,10 @@ fn boot(host: &Host, set_up: impl FnOnce(&Machine<'_>) -> Result<(), Error>) -> 
     let machine = Machine::boot(host)?;
     set_up(&machine)?;
     machine.ok(&format!("cat >>/root/.bashrc <<'END'\n{}END", include_str!("bashrc")))?;
+    // The machines have no editor or pager, and no internet from which to install one.
+    for program in ["vi", "less", "traceroute", "nslookup"] {
+        machine.ok(&format!("ln -s /bin/busybox /usr/local/bin/{program}"))?;
+    }
     // By default, sudo relays the terminal's input to its command, which would swallow the rest of a pasted example.
     machine.ok("echo 'Defaults !use_pty' >/etc/sudoers.d/paste")?;
     print_line(format_args!("{} is ready", host.name()));
