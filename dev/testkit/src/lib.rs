@@ -24,6 +24,7 @@
 
 mod baseline;
 mod capture;
+mod cgroups;
 mod command;
 mod daemon;
 mod dhcp;
@@ -59,6 +60,7 @@ pub const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_RUNTIMES";
 
 pub use baseline::{PATH, command};
 pub use capture::Capture;
+pub use cgroups::cgroup2_mount_command;
 pub use command::Output;
 pub use daemon::{TestDaemon, cni_program, program};
 pub use dhcp::DhcpServer;

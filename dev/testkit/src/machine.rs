@@ -54,7 +54,6 @@ for shared; do
     mkdir -p "$layer/upper" "$layer/work" "$root$shared"
     mount -t overlay -o "lowerdir=$shared,upperdir=$layer/upper,workdir=$layer/work" overlay "$root$shared"
 done
-mount -t cgroup2 cgroup2 "$dir/groups"
 "#;
 
 /// A script that boots systemd from the disk in the directory $1, prints its PID, and kills it at EOF on stdin.
@@ -65,7 +64,7 @@ const BOOT: &str = r#"
 set -e
 dir=$1 name=$2
 root=$dir/root groups=$dir/groups
-mkdir "$groups/$name"
+mkdir "$groups/$name" "$groups/$name/init.scope"
 sh -c '
     echo $$ > "$2/cgroup.procs"
     exec unshare --cgroup --pid --uts --ipc --fork --kill-child --mount sh -ec '\''
@@ -73,10 +72,11 @@ sh -c '
         mount -t sysfs sysfs sys
         mount -t cgroup2 cgroup2 sys/fs/cgroup
         mount -t proc proc proc
-        # These settings belong to the real machine. systemd would raise fs.nr_open, for example.
-        for shared in proc/sys/* sys/kernel sys/module; do
+        # These settings belong to the real machine. systemd would raise fs.nr_open, or suspend it if asked to.
+        for shared in proc/sys/* proc/sysrq-trigger proc/irq sys/* sys/devices/*; do
+            [ -e "$shared" ] || continue
             case $shared in
-                */net | */user) ;;
+                proc/sys/net | proc/sys/user | sys/fs | sys/devices | sys/devices/virtual) ;;
                 *) mount --bind -o ro "$shared" "$shared" ;;
             esac
         done
@@ -114,6 +114,12 @@ wait "$starter" || true
 while [ -d "$groups/$name" ] && ! find "$groups/$name" -depth -type d -exec rmdir {} +; do sleep 0.01; done
 "#;
 
+/// A script that runs its arguments in the machine whose systemd has the cgroup $0 and the PID $1.
+///
+/// If the real machine uses `nsdelegate`, as systemd does, nothing can move a process into a cgroup namespace from
+/// within. Podman could then not start a container, so the command joins first, as that of `docker exec` does.
+const ENTER: &str = r#"echo $$ >"$0/cgroup.procs" && exec nsenter --mount --pid --uts --ipc --cgroup --root -t "$@""#;
+
 /// A Debian system running systemd in a test host's network namespace. It stops on drop or when this process exits.
 ///
 /// A shutdown or a power cut keeps only the disk. The next boot has new namespaces and processes, an empty /run, and
@@ -124,6 +130,8 @@ pub struct Machine<'h> {
     child: Option<Child>,
     /// The PID of systemd in this process's PID namespace, which is empty while the machine is off.
     init_pid: String,
+    /// The name of the machine's cgroup, which exists while it is on.
+    cgroup: String,
     directory: TempDir,
 }
 
@@ -149,12 +157,13 @@ impl<'h> Machine<'h> {
     /// Creates a machine like [`Self::install`], from another Debian root file system.
     pub fn install_from(host: &'h Host, rootfs: &Path, shared: &[PathBuf]) -> Result<Self, Error> {
         let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
-        let mut command = host.command("sh", ["-c", INSTALL, "sh"]);
+        let script = INSTALL.to_owned() + &crate::cgroup2_mount_command("$dir/groups");
+        let mut command = host.command("sh", ["-c", &script, "sh"]);
         command.arg(rootfs).arg(directory.path()).arg(host.name()).args(shared);
         let dockerd = GivenDockerd::from_env();
         command.args(dockerd.as_ref().map(|given| &given.directory));
         let output = Output { command: "machine setup".into(), ..command::run(host.name(), command)? };
-        let machine = Self { host, child: None, init_pid: String::new(), directory };
+        let machine = Self { host, child: None, init_pid: String::new(), cgroup: crate::unique_name(), directory };
         machine.succeeded(output)?;
 
         if let Some(given) = &dockerd {
@@ -191,8 +200,7 @@ impl<'h> Machine<'h> {
     pub fn power_on(&mut self) -> Result<(), Error> {
         self.host.power_on()?;
         let mut command = self.host.command("sh", ["-c", BOOT, "sh"]);
-        let cgroup = crate::unique_name();
-        command.arg(self.directory.path()).arg(cgroup).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.arg(self.directory.path()).arg(&self.cgroup).stdin(Stdio::piped()).stdout(Stdio::piped());
         // Ctrl-C and a closed terminal signal our whole process group. If the script died with us, nothing would stop
         // the machine.
         command.process_group(0);
@@ -262,10 +270,11 @@ impl<'h> Machine<'h> {
 
     /// Builds a command that runs on the machine, from a program and its arguments.
     pub fn command<W: AsRef<str>>(&self, args: impl IntoIterator<Item = W>) -> Command {
-        let enter = ["--target", &self.init_pid, "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--root", "--"];
+        let cgroup = format!("{}/groups/{}/init.scope", self.directory.path().display(), self.cgroup);
+        let enter = ["-c", ENTER, &cgroup, &self.init_pid, "--"];
         let args: Vec<String> =
             enter.map(str::to_owned).into_iter().chain(args.into_iter().map(|w| w.as_ref().to_owned())).collect();
-        let mut command = self.host.command("nsenter", args);
+        let mut command = self.host.command("sh", args);
         command.env("DEBIAN_FRONTEND", "noninteractive");
         command
     }

@@ -16,7 +16,8 @@ const ROOTFS: &str = "podman-trixie";
 /// The arguments are the root file system, an empty directory, the plugin, the daemon's run directory and its socket.
 ///
 /// - /run/netns and Podman's network definitions are shared with the test host, so the daemon sees the same paths.
-/// - Containers run without cgroups, but crun still requires a pure cgroup v2 mount.
+/// - Containers run without cgroups, but crun still requires a pure cgroup v2 mount. They get a cgroup namespace,
+///   because their own mount would otherwise reset the real machine's cgroup options.
 /// - Containers have `TRUNKLINE_SOCKET` in their environment so that `TestDaemon` can find and kill them.
 const PREPARE: &str = r#"
 set -e
@@ -31,7 +32,7 @@ root=$dir/root
 mount --rbind /proc "$root/proc"
 mount --rbind /dev "$root/dev"
 mount -t sysfs sysfs "$root/sys"
-mount -t cgroup2 cgroup2 "$root/sys/fs/cgroup"
+@MOUNT_CGROUPS@
 mkdir -p "$root/run/netns" "$root$run" "$root/opt/netavark" "$root/image/bin" "$root/var/lib/containers"
 mount --bind /run/netns "$root/run/netns"
 mount --bind "$run" "$root$run"
@@ -40,7 +41,7 @@ for driver in macvlan ipvlan overlay; do cp "$plugin" "$root/opt/netavark/trunkl
 cat > "$root/etc/containers/containers.conf" <<END
 [containers]
 cgroups = "disabled"
-cgroupns = "host"
+cgroupns = "private"
 log_driver = "k8s-file"
 default_capabilities = ["CHOWN", "DAC_OVERRIDE", "KILL", "NET_RAW", "SETGID", "SETUID"]
 env = ["PATH=/bin", "TRUNKLINE_SOCKET=$socket"]
@@ -109,7 +110,8 @@ impl<'h> Podman<'h> {
         let socket = daemon.socket();
         let args = [&rootfs, directory.path(), plugin, &daemon.run_dir(), &socket];
         let args = args.map(|path| path.display().to_string());
-        let arguments = ["-c", PREPARE, "sh"].into_iter().chain(args.iter().map(String::as_str));
+        let script = PREPARE.replace("@MOUNT_CGROUPS@", &crate::cgroup2_mount_command("$root/sys/fs/cgroup"));
+        let arguments = ["-c", &script, "sh"].into_iter().chain(args.iter().map(String::as_str));
         let mut command = host.command("sh", arguments);
         command.env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
         let mut output = command::run(host.name(), command)?;

@@ -54,9 +54,10 @@ pub(super) const TUNNEL_TEST: &str = "vm::policy::checksum_offload_is_checked_";
 /// Modules that are often loaded on other people's machines, and that change every network namespace.
 const COMMON_MODULES: &[&str] = &["sit", "ipip", "ip_gre", "ip6_tunnel", "bonding", "br_netfilter", "wireguard"];
 
-/// Quick tests of the default tier that list or count interfaces. They are repeated with [`COMMON_MODULES`].
+/// Quick tests of the default tier that see how the kernel is set up. They are repeated with [`COMMON_MODULES`].
 pub(super) const MODULE_SAMPLE: &[&str] = &[
     "baseline::host_has_",
+    "baseline::mounting_cgroups_",
     "daemon::connect_accepts_",
     "rtnl::duplicate_link_name_",
     "rtnl::link_is_created_",

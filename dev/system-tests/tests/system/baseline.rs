@@ -61,3 +61,13 @@ fn server_that_exits_says_why() {
     let error = DhcpServer::dnsmasq_with_defaults(&host, RANGE).err().unwrap().to_string();
     assert!(error.contains("resolv-file is missing"), "{error}");
 }
+
+/// systemd sets such options, and so does the virtual machine that repeats this test.
+#[test]
+fn mounting_cgroups_keeps_the_options_of_the_machine() {
+    let host = Host::new("host").unwrap();
+    let options = || host.run("findmnt", ["--submounts", "--output=FS-OPTIONS", "/sys/fs/cgroup"]).unwrap().stdout;
+    let before = options();
+    host.run("sh", ["-c", &testkit::cgroup2_mount_command("/run")]).unwrap();
+    assert_eq!(options(), before);
+}

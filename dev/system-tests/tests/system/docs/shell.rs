@@ -136,7 +136,8 @@ fn descendants(pid: u32) -> Vec<PathBuf> {
 /// Counts the cgroups of the machines that the process `pid` has booted.
 fn count_cgroups(pid: u32) -> usize {
     let host = Host::new("observer").unwrap();
-    let listing = host.run("sh", ["-ec", "mount -t cgroup2 cgroup2 /run; ls /run"]).unwrap().stdout;
+    host.run("sh", ["-c", &testkit::cgroup2_mount_command("/run")]).unwrap();
+    let listing = host.run("ls", ["/run"]).unwrap().stdout;
     listing.lines().filter(|name| name.starts_with("trunkline-") && name.contains(&format!("-{pid}-"))).count()
 }
 
@@ -176,7 +177,7 @@ fn readme_examples_work_and_exit_removes_everything() {
 fn containers_are_interactive_and_closing_the_terminal_removes_everything() {
     let (mut demo, _) = Demo::start();
     assert_eq!(demo.try_run("goto nowhere"), None);
-    demo.run("vi --help");
+    demo.run("sudo vi --help");
 
     // Ctrl-C must end only the command.
     demo.press("sh -c 'echo started; exec sleep 999'\n");
@@ -196,6 +197,11 @@ fn machines_leave_the_kernels_settings_alone_and_reboot_ends_the_demo() {
         let output = demo.run(&format!("cat /proc/sys/{setting} >/proc/sys/{setting} || true"));
         assert!(output.contains("Read-only file system"), "{output}");
     }
+    for file in ["/sys/power/state", "/sys/devices/system/cpu/uevent", "/proc/sysrq-trigger"] {
+        demo.run(&format!("test ! -w {file}"));
+    }
+    // Outside the machine's cgroups, Podman fails on any host that uses `nsdelegate`.
+    demo.run("grep -x 0::/init.scope /proc/self/cgroup");
     demo.end(|mut terminal| {
         terminal.write_all(b"reboot\n").unwrap();
         Some(terminal)
