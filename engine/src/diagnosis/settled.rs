@@ -49,8 +49,7 @@ pub(super) fn findings(cx: &Context, audit: impl Fn() -> Result<Vec<Finding>, Er
         let before = Snapshot::take(cx);
         let mut found = audit()?;
         let after = Snapshot::take(cx);
-        // A namespace disappears with its process, shortly before the removal of its endpoints begins.
-        let is_busy = after.is_changing || found.iter().any(|finding| finding.code == FindingCode::InspectionFailed);
+        let is_busy = after.is_changing || found.iter().any(may_be_transient);
         if found.is_empty() || (before == after && !is_busy) {
             return Ok(found);
         }
@@ -66,7 +65,35 @@ pub(super) fn findings(cx: &Context, audit: impl Fn() -> Result<Vec<Finding>, Er
     Ok(persistent)
 }
 
+/// Returns whether `finding` can result from a change in the kernel that the daemon is about to follow.
+///
+/// A snapshot does not show those. A namespace disappears with its process, shortly before the removal of its endpoints
+/// begins, and a container learns an IPv6 address shortly before the host has a route to it.
+fn may_be_transient(finding: &Finding) -> bool {
+    matches!(finding.code, FindingCode::InspectionFailed | FindingCode::ConfigurationDrift)
+}
+
 /// Ignores the message, which can contain a duration or a count.
 fn is_same(one: &Finding, other: &Finding) -> bool {
     one.code == other.code && one.object == other.object && one.name == other.name
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use model::Subject;
+
+    use super::*;
+    use crate::testing::test_context::TestContext;
+
+    #[test]
+    fn drift_is_reported_only_if_it_lasts() {
+        let fixture = TestContext::new();
+        let drift = vec![Finding::new(FindingCode::ConfigurationDrift, Subject::Network, "lan", "a route is missing")];
+
+        let once = Cell::new(drift.clone());
+        assert_eq!(findings(&fixture.cx, || Ok(once.take())).unwrap(), []);
+        assert_eq!(findings(&fixture.cx, || Ok(drift.clone())).unwrap(), drift);
+    }
 }
