@@ -77,7 +77,7 @@ fn count_instructions(command: Vec<String>, variables: &[(&str, PathBuf)]) -> Re
     let [.., kernel] = vm::KERNELS;
     let directory = env::current_dir().map_err(Error::file("find", "."))?;
     let job = vm::Job::new(kernel, &directory, lab::wrap(command)?);
-    vm::run_here(&vm::Job { rw, env, accel: vm::Accel::Icount, ..job })
+    vm::run_here(&vm::Job { rw, env, accel: vm::Accel::Benchmark, ..job })
 }
 
 /// Returns the value of the `--publish` option.

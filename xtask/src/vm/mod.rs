@@ -39,8 +39,10 @@ pub(crate) enum Accel {
     Tcg,
     /// Hardware virtualization
     Kvm,
-    /// Software emulation with AVX2, and a clock that advances by one nanosecond per instruction
+    /// Software emulation with a clock that advances by one nanosecond per instruction
     Icount,
+    /// Like icount, with AVX2, for counting the kernel's instructions
+    Benchmark,
 }
 
 /// The arguments of `cargo xtask vm`.

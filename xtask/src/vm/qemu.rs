@@ -26,7 +26,7 @@ impl Drop for KillOnDrop {
 /// Returns the accelerator to use for each boot attempt, in order.
 pub(super) fn accelerators(requested: Accel) -> Vec<Accel> {
     match requested {
-        Accel::Kvm | Accel::Tcg | Accel::Icount => vec![requested, requested],
+        Accel::Kvm | Accel::Tcg | Accel::Icount | Accel::Benchmark => vec![requested, requested],
         Accel::Auto if kvm_runs_stock_kernels() => vec![Accel::Kvm, Accel::Tcg, Accel::Tcg],
         Accel::Auto => vec![Accel::Tcg, Accel::Tcg, Accel::Tcg],
     }
@@ -97,9 +97,11 @@ fn machine(command: &mut Command, job: &Job, accel: Accel) {
     command.args(["-M", "q35,memory-backend=mem,vmport=off"]);
     match accel {
         Accel::Kvm => command.args(["-accel", "kvm", "-cpu", "host"]),
+        Accel::Icount => command.args(["-accel", "tcg,tb-size=256", "-icount", "shift=0", "-cpu", CPU_MODEL]),
         // With AVX2, the kernel's cryptography takes as many instructions as on most real CPUs. Linux ignores AVX
-        // unless CPUID has leaf 13, and hangs at boot in QEMU 7.2 without xsaveopt.
-        Accel::Icount => command
+        // unless CPUID has leaf 13, and hangs at boot in QEMU 7.2 without xsaveopt. Tests cannot use this CPU: Debian
+        // 13's systemd crashes with AVX2 but no BMI2, and in QEMU 7.2, Linux 6.12 does not boot with BMI.
+        Accel::Benchmark => command
             .args(["-accel", "tcg,tb-size=256", "-icount", "shift=0"])
             .args(["-cpu", &format!("{CPU_MODEL},level=13,+xsave,+xsaveopt,+avx,+avx2")]),
         // Nehalem has no AVX, which TCG runs eight times slower than SSE. cmpxchg16b is disabled because QEMU 7.2
