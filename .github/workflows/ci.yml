@@ -21,6 +21,12 @@ jobs:
       run: cargo xtask lint
       cache: lint
 
+  demo:
+    uses: ./.github/workflows/xtask.yml
+    with:
+      run: cargo xtask demo --strict
+      cache: test
+
   test:
     strategy:
       fail-fast: false

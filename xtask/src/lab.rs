@@ -37,7 +37,7 @@ pub(crate) fn load_bridge_filter() -> Result<(), Error> {
     let script = "modprobe br_netfilter; echo 0 | tee /proc/sys/net/bridge/bridge-nf-call-*";
     if let Some(reason) = failure(&["sh", "-ec", script])? {
         progress::print(&format!(
-            "warning: some of Docker's tests need the module br_netfilter ({reason})\n\
+            "warning: some of Docker's features need the module br_netfilter ({reason})\n\
              hint: in a container, run `sudo modprobe br_netfilter` on its host"
         ));
     }

@@ -1,4 +1,4 @@
-//! Checks whether the host kernel can run the `vm::` tests, by creating the interface types that they need.
+//! Checks whether the host kernel can run the `vm::` tests or the tour, by creating the interface types that they need.
 
 use std::process::Stdio;
 
@@ -20,16 +20,31 @@ const LINKS: &str = "ip link add d0 type dummy \
     && ip link add link d0.5 name m0 type macvlan \
     && ip link add link d0 name i0 type ipvlan mode l2";
 
+/// A script that creates the interfaces of the tour's VLAN trunk.
+const TRUNK_LINKS: &str = "ip link add v0 type veth \
+    && ip link add link v0 name v0.5 type vlan id 5 \
+    && ip link add link v0.5 name m0 type macvlan \
+    && ip link add link v0 name i0 type ipvlan mode l2";
+
 /// Returns whether this kernel can create each type of interface that the `vm::` tests use on the host.
 pub(crate) fn full_kernel() -> Result<bool, Error> {
+    can_create(&MODULES, LINKS)
+}
+
+/// Returns whether this kernel has macvlan, ipvlan and 802.1Q.
+pub(crate) fn trunk() -> Result<bool, Error> {
+    can_create(&["ipvlan", "8021q"], TRUNK_LINKS)
+}
+
+fn can_create(modules: &[&str], script: &str) -> Result<bool, Error> {
     let quiet = |command: &mut std::process::Command| {
         process::status(sudo::elevate(command).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()))
     };
     // Load the modules in case autoloading is disabled. The probe below detects any failure.
     if process::find("modprobe").is_some() {
-        for module in MODULES {
+        for module in modules {
             quiet(process::command("modprobe").args(module.split(' ')))?;
         }
     }
-    Ok(quiet(process::command("unshare").args(["--net", "--", "sh", "-c", LINKS]))?.success())
+    Ok(quiet(process::command("unshare").args(["--net", "--", "sh", "-c", script]))?.success())
 }

@@ -5,6 +5,10 @@ use testkit::{Error, Host, Port, Switch, SwitchPort};
 use super::player::{Player, print_line};
 
 const TOPOLOGY: &str = "
+This demo replays the slides \"New Docker Network Drivers: Macvlan & Ipvlan\". It uses `trunkline network create` and
+`trunkline run` instead of Docker, because it often runs in an emulated machine, where Docker would be very slow. These
+commands take the same flags as Docker's. To see Docker itself, run `cargo xtask demo` or `cargo xtask demo --shell`.
+
 Each device is a private network namespace:
 
                         far 203.0.113.10

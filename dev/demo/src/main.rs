@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod cleanup;
+mod docker;
 mod fixture;
 mod ipam;
 mod ipvlan;
@@ -35,15 +36,13 @@ use testkit::TestDaemon;
 #[derive(Debug, Parser)]
 #[command(name = "trunkline-demo", version, about = "Run a Trunkline demo in private network namespaces")]
 enum Command {
-    /// A short tour of macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
-    Tour {
-        /// Also save the output as an SVG image
-        #[arg(long, value_name = "FILE")]
-        svg: Option<PathBuf>,
-    },
+    /// A short tour with Docker: macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
+    Tour(tour::Args),
+    /// The tour's chapter about the VLAN trunk, for a virtual machine
+    Trunk,
     /// macvlan, ipvlan and VLAN trunks in depth
     Lan,
-    /// An overlay between two hosts on etcd, observed by a Serf agent
+    /// An overlay between two Docker hosts with Consul, observed by a Serf agent
     Overlay,
     /// A root shell on two hosts with Docker and Trunkline, a router and a laptop
     Shell {
@@ -62,7 +61,8 @@ enum Command {
 /// Runs the selected demo and exits with code 1 if any check fails.
 fn main() -> ExitCode {
     let result = match Command::parse() {
-        Command::Tour { svg } => tour::run(svg.as_deref()),
+        Command::Tour(args) => tour::run(&args),
+        Command::Trunk => tour::trunk::run_alone().map_err(Into::into),
         Command::Lan => lan().map_err(Into::into),
         Command::Overlay => overlay::overlay().map_err(Into::into),
         Command::Shell { package } => shell::run(&package),

@@ -9,6 +9,10 @@ use testkit::{Error, Host, Output, TestDaemon};
 /// The time limit for a change to reach another host on a busy machine.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The starts of the lines that report checks.
+const PASSED: &str = "    ok: ";
+const FAILED: &str = "    FAILED: ";
+
 /// Runs shell commands on the demo hosts and tracks passed and failed checks.
 pub(super) struct Player<'l> {
     daemons: Vec<TestDaemon<'l>>,
@@ -17,18 +21,55 @@ pub(super) struct Player<'l> {
     sections: usize,
     checks: usize,
     failures: Vec<String>,
+    /// Whether the demo had to do without something, such as Docker.
+    has_fallen_back: bool,
     transcript: Vec<String>,
 }
 
 impl<'l> Player<'l> {
     pub(super) fn new(daemons: Vec<TestDaemon<'l>>) -> Self {
-        Self { daemons, current: 0, sections: 0, checks: 0, failures: Vec::new(), transcript: Vec::new() }
+        Self {
+            daemons,
+            current: 0,
+            sections: 0,
+            checks: 0,
+            failures: Vec::new(),
+            has_fallen_back: false,
+            transcript: Vec::new(),
+        }
     }
 
     /// Prints a line and adds it to the transcript.
     pub(super) fn print(&mut self, line: impl Display) {
         print_line(&line);
         self.transcript.push(line.to_string());
+    }
+
+    /// Says that the demo continues without something that this machine lacks.
+    pub(super) fn fall_back(&mut self, explanation: &str) {
+        self.has_fallen_back = true;
+        self.print(explanation);
+    }
+
+    pub(super) fn has_fallen_back(&self) -> bool {
+        self.has_fallen_back
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        !self.failures.is_empty()
+    }
+
+    /// Prints the output of another player, and counts its checks.
+    pub(super) fn replay(&mut self, output: &str) {
+        for line in output.lines() {
+            if let Some(description) = line.strip_prefix(PASSED) {
+                self.expect(description, true);
+            } else if let Some(description) = line.strip_prefix(FAILED) {
+                self.expect(description, false);
+            } else {
+                self.print(line);
+            }
+        }
     }
 
     /// Returns the headings, commands, output and checks printed so far.
@@ -81,19 +122,23 @@ impl<'l> Player<'l> {
         print_line(format_args!("  [{source}] {description}"));
     }
 
-    /// Runs a shell command on the selected host and prints it with its output.
-    pub(super) fn run(&mut self, line: &str) -> Result<Output, Error> {
+    /// Prints a shell command, and runs it on the selected host.
+    fn type_command(&mut self, line: &str) -> Result<Output, Error> {
         let host = self.daemon()?.host().name();
         self.print(format!("{host}$ {line}"));
-        let output = self.daemon()?.shell(line)?;
+        // The host's home directory is private, whereas a file in the current directory would be left in the clone.
+        self.daemon()?.shell(&format!("cd || exit\n{line}"))
+    }
+
+    /// Runs a shell command on the selected host and prints it with its output.
+    pub(super) fn run(&mut self, line: &str) -> Result<Output, Error> {
+        let output = self.type_command(line)?;
         Ok(self.print_output(output))
     }
 
     /// Runs and prints a command that later checks build on. Its output, such as an ID, is shown only if it fails.
     pub(super) fn set_up(&mut self, line: &str) -> Result<(), Error> {
-        let host = self.daemon()?.host().name();
-        self.print(format!("{host}$ {line}"));
-        let output = self.daemon()?.shell(line)?;
+        let output = self.type_command(line)?;
         if !output.success() {
             self.print_output(output);
             self.expect("the command succeeds", false);
@@ -111,9 +156,9 @@ impl<'l> Player<'l> {
     pub(super) fn expect(&mut self, description: &str, holds: bool) {
         self.checks += 1;
         if holds {
-            self.print(format!("    ok: {description}"));
+            self.print(format!("{PASSED}{description}"));
         } else {
-            self.print(format!("    FAILED: {description}"));
+            self.print(format!("{FAILED}{description}"));
             self.failures.push(format!("step {}: {description}", self.sections));
         }
     }
@@ -169,7 +214,7 @@ impl<'l> Player<'l> {
         let passed = self.checks - self.failures.len();
         let all = self.checks;
         print_line("");
-        if !self.failures.is_empty() {
+        if self.has_failed() {
             print_line("Failed checks:");
             for failure in &self.failures {
                 print_line(format_args!("  {failure}"));
@@ -182,7 +227,7 @@ impl<'l> Player<'l> {
             }
         }
         print_line(format_args!("{passed} of {all} checks passed in {:.1} s", elapsed.as_secs_f64()));
-        u8::from(!self.failures.is_empty())
+        u8::from(self.has_failed())
     }
 }
 

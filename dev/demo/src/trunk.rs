@@ -105,7 +105,7 @@ fn expect_tagged(player: &mut Player<'_>, capture: &Capture, vlan: u16, source: 
 }
 
 /// Returns the captured echo requests that have the source address `source`.
-pub(super) fn requests(capture: &Capture, source: &str) -> Vec<Frame> {
+fn requests(capture: &Capture, source: &str) -> Vec<Frame> {
     let from_source = |frame: &Frame| echo_request_from(frame).is_some_and(|address| address.to_string() == source);
     capture.frames().into_iter().filter(from_source).collect()
 }

@@ -7,11 +7,14 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, kill_process, pidfd_open, waitid};
 
 use crate::error::log_tail;
 use crate::{Error, Host};
+
+/// How long a starting process may stay silent. It is long enough for Docker in an emulated machine.
+const START_TIMEOUT: Timespec = Timespec { tv_sec: 300, tv_nsec: 0 };
 
 /// A restartable process on a test host that signals readiness with sd_notify(3).
 pub(crate) struct Supervisor<'h> {
@@ -45,7 +48,7 @@ impl<'h> Supervisor<'h> {
         self.directory.join("log")
     }
 
-    /// Spawns `command` and waits until it signals readiness. Fails if it exits first.
+    /// Spawns `command` and waits until it signals readiness. Fails if it exits first, or takes too long.
     pub(crate) fn launch(&mut self, mut command: Command) -> Result<(), Error> {
         let notify = self.directory.join("notify");
         let _ = fs::remove_file(&notify);
@@ -55,11 +58,18 @@ impl<'h> Supervisor<'h> {
         let errors = log.try_clone().map_err(Error::io("open the daemon log"))?;
         command.env("NOTIFY_SOCKET", &notify).stdin(Stdio::null()).stdout(log).stderr(errors);
         let process = Pid::from_child(self.child.insert(self.host.spawn(command)?));
-        if wait_until_ready(&ready, process)? {
-            return Ok(());
+        match wait_until_ready(&ready, process)? {
+            Start::Ready => Ok(()),
+            Start::Exited => {
+                let status = self.reap()?;
+                Err(self.exit_error(status))
+            }
+            Start::TimedOut => {
+                self.terminate(Signal::KILL)?;
+                let log = log_tail(&self.log());
+                Err(Error::NotReady { program: self.program.clone(), host: self.host.name().to_owned(), log })
+            }
         }
-        let status = self.reap()?;
-        Err(self.exit_error(status))
     }
 
     /// Sends `signal` and waits for the process to exit.
@@ -104,13 +114,20 @@ impl<'h> Supervisor<'h> {
     }
 }
 
-/// Waits for `READY=1`. Returns `false` if the process exits first.
-fn wait_until_ready(ready: &UnixDatagram, process: Pid) -> Result<bool, Error> {
+/// How the start of a process has ended.
+enum Start {
+    Ready,
+    Exited,
+    TimedOut,
+}
+
+/// Waits for `READY=1`.
+fn wait_until_ready(ready: &UnixDatagram, process: Pid) -> Result<Start, Error> {
     let process = pidfd_open(process, PidfdFlags::empty()).map_err(Error::io("monitor the daemon"))?;
     let mut message = [0; 4096];
     loop {
         let mut events = [PollFd::new(ready, PollFlags::IN), PollFd::new(&process, PollFlags::IN)];
-        match poll(&mut events, None) {
+        match poll(&mut events, Some(&START_TIMEOUT)) {
             Err(rustix::io::Errno::INTR) => continue,
             other => other.map_err(Error::io("wait for the daemon"))?,
         };
@@ -118,10 +135,12 @@ fn wait_until_ready(ready: &UnixDatagram, process: Pid) -> Result<bool, Error> {
         if !events[0].revents().is_empty() {
             let length = ready.recv(&mut message).map_err(Error::io("wait for the daemon"))?;
             if message[..length].split(|byte| *byte == b'\n').any(|line| line == b"READY=1") {
-                return Ok(true);
+                return Ok(Start::Ready);
             }
         } else if !events[1].revents().is_empty() {
-            return Ok(false);
+            return Ok(Start::Exited);
+        } else {
+            return Ok(Start::TimedOut);
         }
     }
 }

@@ -31,12 +31,13 @@ pub(crate) const TOUR: List = &[
 
 pub(crate) const LAN_DEMO: List = &[("nmap", "nmap"), ("fping", "fping"), ("traceroute", "traceroute")];
 
-pub(crate) const OVERLAY_DEMO: List = &[("etcdctl", "etcd-client"), ("jq", "jq"), ("tcpdump", "tcpdump")];
+pub(crate) const OVERLAY_DEMO: List = &[("jq", "jq"), ("tcpdump", "tcpdump")];
 
 /// The tools that any system test may use, in addition to those of the demos.
 pub(crate) const NETWORK_TESTS: List = &[
     ("/usr/lib/cni/macvlan", "containernetworking-plugins"),
     ("dig", "bind9-dnsutils"),
+    ("etcdctl", "etcd-client"),
     ("iptables-nft", "iptables"),
     ("openssl", "openssl"),
     ("python3", "python3"),

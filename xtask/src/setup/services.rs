@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use super::packages::List;
+use super::packages::{self, List};
 use crate::error::Error;
 use crate::scratch::ScratchDir;
 use crate::{apt, dist, process, progress};
@@ -25,9 +25,10 @@ pub(crate) const ROUTER: List = &[
     ("dhcpd", "isc-dhcp-server"),
     ("radvd", "radvd"),
 ];
-pub(crate) const RUNTIMES: List = &[("dockerd", "docker.io"), ("containerd", "containerd"), ("podman", "podman")];
-/// Debian 13 moved the client out of docker.io, so it can be missing after [`RUNTIMES`] only there.
-pub(crate) const DOCKER_CLIENT: List = &[("docker", "docker-cli")];
+pub(crate) const PODMAN: List = &[("podman", "podman")];
+const DOCKER: List = &[("dockerd", "docker.io"), ("containerd", "containerd")];
+/// Debian 13 moved the client out of docker.io, so it can be missing after [`DOCKER`] only there.
+const DOCKER_CLIENT: List = &[("docker", "docker-cli")];
 /// Installing QEMU fails on a machine that has a part of it from backports, such as `qemu-utils`.
 pub(crate) const QEMU: List = &[("qemu-system-x86_64", "qemu-system-x86")];
 /// The emulators share their modules, and load only those of their own build. If Debian has updated QEMU in the
@@ -62,6 +63,14 @@ pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
             for dir in bin sbin lib; do if [ -d $dir ]; then cp -alf $dir usr; fi; done; cp -alf usr "$0""#;
         process::output(process::command("sh").args(["-ec", script]).arg(&root).current_dir(scratch.path())).map(drop)
     })
+}
+
+/// Unpacks Docker Engine, containerd and Docker's client, unless this machine has them.
+pub(crate) fn unpack_docker() -> Result<(), Error> {
+    // An unpacked iptables would lack the links that its package creates when it is installed.
+    packages::install(&[&[("iptables-nft", "iptables")]])?;
+    unpack(&[DOCKER])?;
+    unpack(&[DOCKER_CLIENT])
 }
 
 /// Returns the path of a statically linked BusyBox, which is unpacked if necessary.

@@ -69,6 +69,8 @@ const USERS: &[(Need, &[&str])] = &[
             "capture::local::",
             "cluster::firewall::only_",
             "cni::runtimes::",
+            "demo::overlay_",
+            "demo::tour_",
             "differential::",
             "dns::docker::",
             "docker::",
@@ -89,6 +91,7 @@ const USERS: &[(Need, &[&str])] = &[
             "promises::",
             "runtimes",
             "setup::",
+            "vm::demo::tour_",
             "vm::docker::",
         ],
     ),
@@ -100,6 +103,7 @@ const USERS: &[(Need, &[&str])] = &[
         &[
             "capture::remote::capture_works_with_consul_",
             "consul",
+            "demo::overlay_",
             "docker_overlay::article::",
             "hosts::migration_to_consul_",
             "idle_cost::idle_hosts_read_little_from_consul",
@@ -185,8 +189,8 @@ impl Need {
             Self::Binaries | Self::Package => Ok(()),
             Self::Runtimes => {
                 packages::install(&[packages::RUNTIME_TESTS])?;
-                services::unpack(&[services::RUNTIMES])?;
-                services::unpack(&[services::DOCKER_CLIENT])?;
+                services::unpack_docker()?;
+                services::unpack(&[services::PODMAN])?;
                 rootfs::install().map(drop)
             }
             Self::PodmanWithCni => unpacked::podman_with_cni(),

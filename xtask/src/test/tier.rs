@@ -30,6 +30,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "gossip::agent::",
     "overlay_document::",
     // Runtimes.
+    "demo::tour_",
     "cni::conformance::trunkline::",
     "cni::runtimes::containerd_",
     "docker::driver_supports_",

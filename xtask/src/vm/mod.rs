@@ -13,6 +13,7 @@ mod streams;
 
 use std::io::{Write, stderr, stdout};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub(crate) use guest::Output;
 pub(crate) use qemu::{steady_accelerator, steady_cpu};
@@ -192,12 +193,17 @@ pub(crate) fn boot_and_run(job: &Job, mut output: Output) -> Result<u8, Error> {
     sudo::authorize("shares this machine's file system with a virtual machine")?;
     // This keeps root's files out of the cache.
     kernel::Kernel::prepare(&job.kernel)?;
-    let words = [vec![process::own_program(), "vm".to_owned()], job.arguments()].concat();
-    let mut command = sudo::elevate(supervisor::command(&words).current_dir(&job.directory));
+    let mut command = supervised_command(job);
     match process::exit_code(process::forward(&mut command, &mut output.out, &mut output.err)?) {
         125 => Err(Error::Died { console: "(see above)".to_owned() }),
         code => Ok(code),
     }
+}
+
+/// Builds a command that runs the job as root, in another xtask process under a supervisor.
+pub(crate) fn supervised_command(job: &Job) -> Command {
+    let words = [vec![process::own_program(), "vm".to_owned()], job.arguments()].concat();
+    sudo::elevate(supervisor::command(&words).current_dir(&job.directory))
 }
 
 /// Installs any missing packages needed to run a virtual machine.

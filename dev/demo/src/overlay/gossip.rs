@@ -121,20 +121,20 @@ pub(super) fn join_and_leave(player: &mut Player<'_>, hosts: &Hosts) -> Result<(
     let both = ["docker0", "docker1", "demo"].iter().all(|name| members.stdout.contains(name));
     player.expect("both hosts are listed as alive", both && members.stdout.matches("alive").count() == 3);
     player.on("docker1").expect_id(
-        "trunkline run -d --name temp --ip 192.168.0.10 --net demonet sleep 3600",
+        "docker run -d --name temp --ip 192.168.0.10 --net demonet busybox sleep 3600",
         "a container starts on docker1",
     )?;
     let net = player.run("trunkline network inspect -f '{{.id}}' demonet")?.stdout.trim().to_owned();
     let received = agent.wait_for(&["New event: user", "jl 192.168.56.12", &net])
         && agent.wait_for(&["join 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
     player.expect("the agent receives a join event in Docker's format", received);
-    player.expect_output("trunkline rm -f temp", "the container is removed", &[])?;
+    player.expect_output("docker rm -f temp", "the container is removed", &[])?;
     let received = agent.wait_for(&["New event: user", "jl 192.168.56.12", &net])
         && agent.wait_for(&["leave 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
     player.expect("the agent receives a leave event", received);
     let gone = player.on("docker0").run("trunkline peers demonet")?;
     player.expect("docker0 removes the peer entries", gone.success() && !gone.stdout.contains("192.168.0.10 "));
-    player.expect_output("trunkline rm -f C1", "C1 is removed", &[])?;
+    player.expect_output("docker rm -f C1", "C1 is removed", &[])?;
     let received = agent.wait_for(&["leave 192.168.0.200 255.255.255.0 02:42:c0:a8:00:c8"]);
     player.expect("the agent receives a leave event for C1", received);
     Ok(())

@@ -1,7 +1,6 @@
-//! The overlay demo: two hosts that share an etcd store, observed by a `serf agent`.
+//! Replays the article "Deep dive into Docker Overlay Networks: Part 2" with Docker, Consul and a `serf agent`.
 
 mod connectivity;
-mod dhcp_dns;
 mod fixture;
 mod gossip;
 mod standalone;
@@ -20,15 +19,16 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("bridge", "iproute2"),
     ("nsenter", "util-linux"),
-    ("ping", "iputils-ping"),
     ("tcpdump", "tcpdump"),
-    ("etcd", "etcd-server"),
-    ("etcdctl", "etcd-client"),
+    ("dockerd", "docker.io"),
+    ("curl", "curl"),
     ("serf", "serf"),
     ("jq", "jq"),
     ("nft", "nftables"),
-    ("dnsmasq", "dnsmasq-base"),
 ];
+
+/// The start of the command that creates an overlay. Only the two drivers differ from the article.
+const CREATE_OVERLAY: &str = "docker network create -d trunkline-overlay --ipam-driver trunkline";
 
 pub(super) fn overlay() -> Result<u8, Error> {
     if let Some(line) = super::prerequisites::programs_missing(PROGRAMS) {
@@ -36,26 +36,25 @@ pub(super) fn overlay() -> Result<u8, Error> {
         return Ok(1);
     }
     let started = Instant::now();
+    fixture::introduce();
     let hosts = fixture::Hosts::build()?;
     let mut fixture = Fixture::start(&hosts)?;
     let mut player = Player::new(std::mem::take(&mut fixture.daemons));
-    if let Err(error) = play(&mut player, &hosts, &fixture) {
+    if let Err(error) = play(&mut player, &hosts) {
         player.record_abort(&error);
     }
     Ok(player.summary(started.elapsed()))
 }
 
-fn play(player: &mut Player<'_>, hosts: &fixture::Hosts, fixture: &Fixture<'_>) -> Result<(), Error> {
+fn play(player: &mut Player<'_>, hosts: &fixture::Hosts) -> Result<(), Error> {
     fixture::show(player)?;
     connectivity::network_and_containers(player)?;
     connectivity::on_the_wire(player, hosts)?;
     tables::arp_proxy(player, hosts)?;
     tables::neighbor_and_fdb(player)?;
-    store::show_records(player, hosts, fixture)?;
+    store::show_records(player)?;
     gossip::join_and_leave(player, hosts)?;
-    tables::egress(player)?;
-    tables::cleanup(player, hosts)?;
-    dhcp_dns::across_hosts(player, hosts)?;
+    tables::cleanup(player)?;
     standalone::point_to_point(player, hosts)?;
     standalone::multicast(player, hosts)
 }

@@ -3,6 +3,7 @@
 use testkit::Error;
 
 use super::super::player::Player;
+use super::CREATE_OVERLAY;
 use super::connectivity::Tcpdump;
 use super::fixture::Hosts;
 
@@ -11,7 +12,7 @@ pub(super) fn point_to_point(player: &mut Player<'_>, hosts: &Hosts) -> Result<(
     player.note("lone0 and lone1 each use an embedded store and share no state");
     let create = |remote: &str, range: &str| {
         format!(
-            "trunkline network create -d overlay --internal --subnet 192.168.88.0/24 --ip-range {range} \
+            "{CREATE_OVERLAY} --internal --subnet 192.168.88.0/24 --ip-range {range} \
              -o remote={remote} -o vxlanid_list=88 p2p"
         )
     };
@@ -27,7 +28,7 @@ pub(super) fn multicast(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Er
     player.section("VXLAN with multicast discovery");
     let create = |range: &str| {
         format!(
-            "trunkline network create -d overlay --internal --subnet 192.168.89.0/24 --ip-range {range} \
+            "{CREATE_OVERLAY} --internal --subnet 192.168.89.0/24 --ip-range {range} \
              -o group=239.1.1.1 -o parent=eth0 -o vxlanid_list=89 mcast"
         )
     };
@@ -41,16 +42,16 @@ fn connect_hosts(player: &mut Player<'_>, hosts: &Hosts, name: &str, create: &[S
     }
     player
         .on("lone0")
-        .expect_id(&format!("trunkline run -d --net {name} --name near sleep 3600"), "the container starts")?;
+        .expect_id(&format!("docker run -d --net {name} --name near busybox sleep 3600"), "the container starts")?;
     player
         .on("lone1")
-        .expect_id(&format!("trunkline run -d --net {name} --name far sleep 3600"), "a second container starts")?;
-    let address = player.on("lone1").run("trunkline endpoint ls --format json | jq -r '.[0].addresses[0]'")?;
-    let address = address.stdout.trim().split('/').next().unwrap_or_default().to_owned();
+        .expect_id(&format!("docker run -d --net {name} --name far busybox sleep 3600"), "a second container starts")?;
+    let inspect = player.run("docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' far")?;
+    let address = inspect.stdout.trim();
     let tcpdump = Tcpdump::start(&hosts.lone1, None, "-pni eth0 'port 4789'")?;
     player
         .on("lone0")
-        .expect_ping(&format!("trunkline exec near ping -A -c 3 {address}"), "the remote container is reachable")?;
+        .expect_ping(&format!("docker exec near ping -A -c 3 {address}"), "the remote container is reachable")?;
     let lines = tcpdump.lines();
     for line in lines.iter().take(6) {
         player.observe("tcpdump", line);
@@ -66,8 +67,8 @@ fn connect_hosts(player: &mut Player<'_>, hosts: &Hosts, name: &str, create: &[S
         );
     }
     for host in ["lone0", "lone1"] {
-        player.on(host).expect_output("trunkline rm -f $(trunkline ps -qa)", "the container is removed", &[])?;
-        player.expect_output(&format!("trunkline network rm {name}"), "the network is removed", &[])?;
+        player.on(host).expect_output("docker rm -f $(docker ps -qa)", "the container is removed", &[])?;
+        player.expect_output(&format!("docker network rm {name}"), "the network is removed", &[])?;
         player.expect_output("trunkline check", "no problems are found", &[])?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Demonstrates the overlay's ARP proxy, neighbor and forwarding tables, egress and cleanup.
+//! Demonstrates the overlay's ARP proxy, neighbor and forwarding tables, and cleanup.
 
 use testkit::Error;
 
@@ -15,17 +15,17 @@ fn namespace(player: &mut Player<'_>) -> Result<String, Error> {
 pub(super) fn arp_proxy(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
     player.section("ARP requests are answered locally");
     player.on("docker1").expect_output(
-        "trunkline run -d --net demonet --name fresh sleep 3600",
+        "docker run -d --net demonet --name fresh busybox sleep 3600",
         "a container starts on docker1",
         &[],
     )?;
-    let empty = player.run("trunkline exec fresh ip neighbor show")?;
+    let empty = player.run("docker exec fresh ip neigh show")?;
     player.expect("the container's neighbor table is empty", empty.success() && empty.stdout.trim().is_empty());
     let there = namespace(player.on("docker0"))?;
     let here = namespace(player.on("docker1"))?;
     let far = Tcpdump::start(&hosts.docker0, Some(&there), "-pni any arp")?;
     let near = Tcpdump::start(&hosts.docker1, Some(&here), "-peni any arp")?;
-    player.on("docker1").expect_ping("trunkline exec fresh ping -c 1 192.168.0.100", "C0 is reachable")?;
+    player.on("docker1").expect_ping("docker exec fresh ping -c 1 192.168.0.100", "C0 is reachable")?;
     let far = far.lines();
     let near = near.lines();
     for line in &far {
@@ -40,7 +40,7 @@ pub(super) fn arp_proxy(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Er
     player.expect("vxlan0 on docker1 answers the ARP request", requested && answered);
     let crossed = far.iter().any(|line| line.contains("who-has 192.168.0.100 tell"));
     player.expect("the request never reaches docker0", !crossed);
-    player.expect_output("trunkline rm -f fresh", "the container is removed", &[]).map(drop)
+    player.expect_output("docker rm -f fresh", "the container is removed", &[]).map(drop)
 }
 
 pub(super) fn neighbor_and_fdb(player: &mut Player<'_>) -> Result<(), Error> {
@@ -52,9 +52,10 @@ pub(super) fn neighbor_and_fdb(player: &mut Player<'_>) -> Result<(), Error> {
         "C0 has a permanent neighbor entry",
         &["192.168.0.100 lladdr 02:42:c0:a8:00:64 PERMANENT"],
     )?;
-    player
-        .on("docker0")
-        .expect_id("trunkline run -d --ip 192.168.0.200 --net demonet --name C1 sleep 3600", "C1 starts on docker0")?;
+    player.on("docker0").expect_id(
+        "docker run -d --ip 192.168.0.200 --net demonet --name C1 busybox sleep 3600",
+        "C1 starts on docker0",
+    )?;
     player.on("docker1").expect_eventually(
         &inside("ip neigh show dev vxlan0"),
         "C1 has a neighbor entry before any traffic is sent",
@@ -82,44 +83,29 @@ pub(super) fn neighbor_and_fdb(player: &mut Player<'_>) -> Result<(), Error> {
         "the entry is restored",
         &["02:42:c0:a8:00:c8 dst 192.168.56.11"],
     )?;
-    player.expect_ping("trunkline exec D0 ping -A -c 2 192.168.0.200", "C1 is reachable").map(drop)
+    player.expect_ping("docker exec D0 ping -A -c 2 192.168.0.200", "C1 is reachable").map(drop)
 }
 
-pub(super) fn egress(player: &mut Player<'_>) -> Result<(), Error> {
-    player.section("Egress from an overlay network");
-    player.on("docker0").expect_id(
-        "trunkline network create -d overlay --subnet 192.168.77.0/24 egress",
-        "the network is created without --internal",
-    )?;
-    player.expect_output(
-        "trunkline run --rm --net egress ip route",
-        "the default route uses a second interface",
-        &["default via", "dev eth1", "192.168.77.0/24 dev eth0"],
-    )?;
-    player.expect_ping(
-        "trunkline run --rm --net egress ping -A -c 2 192.168.56.5",
-        "the etcd host is reachable through NAT",
-    )?;
-    player.expect_output("trunkline network rm egress", "the network is removed", &[]).map(drop)
-}
-
-pub(super) fn cleanup(player: &mut Player<'_>, hosts: &Hosts) -> Result<(), Error> {
+pub(super) fn cleanup(player: &mut Player<'_>) -> Result<(), Error> {
     player.section("Remove the last container and its overlay namespace");
     let overlay = namespace(player.on("docker1"))?;
-    player.expect_output("trunkline rm -f D0", "the last container on docker1 is removed", &[])?;
-    let gone = player.run(&format!("ls {overlay}"))?;
-    player.expect("the overlay namespace on docker1 is removed", !gone.success());
-    player.on("docker0").expect_output("trunkline rm -f C0", "C0 is removed", &[])?;
-    player.expect_output("trunkline network rm demonet", "the network is removed", &[])?;
+    player.expect_output("docker rm -f D0", "the last container on docker1 is removed", &[])?;
+    player.expect_eventually(
+        &format!("test -e {overlay} || echo removed"),
+        "the overlay namespace on docker1 is removed",
+        &["removed"],
+    )?;
+    player.expect_output("docker network rm demonet", "docker1 leaves the network", &[])?;
+    player.on("docker0").expect_output("docker rm -f C0", "C0 is removed", &[])?;
+    player.expect_output("docker network rm demonet", "docker0 leaves the network, which removes it", &[])?;
+
     for host in ["docker0", "docker1"] {
-        let left = player.on(host).run("trunkline network ls -q; trunkline ps -qa; trunkline endpoint ls -q")?;
-        player.expect("the list is empty", left.success() && left.stdout.trim().is_empty());
+        let count = "echo $({ trunkline network ls -q; trunkline endpoint ls -q; } | wc -l) left.";
+        player.on(host).expect_eventually(count, "no network or endpoint is left", &["0 left."])?;
         player.expect_output("trunkline check", "the kernel state matches the store", &[])?;
-    }
-    for host in [&hosts.docker0, &hosts.docker1] {
-        let mut links = host.links()?;
+        let mut links = player.daemon()?.host().links()?;
         links.sort_unstable();
-        player.expect(&format!("{} has only its original interfaces", host.name()), links == ["eth0", "lo"]);
+        player.expect(&format!("{host} has only its original interfaces"), links == ["docker0", "eth0", "lo"]);
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::signals::StopSignal;
 /// The file in which `goto` leaves the name of the machine that the user wants next. See `bashrc`.
 const NEXT_MACHINE: &str = "/run/next-machine";
 
-/// The image in the README's Compose file.
+/// The image in the Compose file of the guide to `trunkline setup`.
 const HOME_ASSISTANT: &str = "ghcr.io/home-assistant/home-assistant:stable";
 
 const MACHINES: &str = "
@@ -28,7 +28,7 @@ const VLANS: &str = "; 192.168.20.1 on VLAN 20, and 192.168.30.1 on VLAN 30
                             It routes 10.30.0.0/24 via 192.168.30.10";
 
 const INSTRUCTIONS: &str = "
-Paste the README's examples, starting with `sudo trunkline expose --all`.
+Paste the README's examples, starting with those under \"How to use it\".
 Change machines with `goto NAME`, and edit with `vi`. Leave with `exit`, which removes everything.
 The machines share your kernel and cannot restart, so `reboot` and `poweroff` also end the demo.
 Docker's images are busybox (also as alpine) and stand-ins for Home Assistant and, on host1, Jellyfin and Paperless.

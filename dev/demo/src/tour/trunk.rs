@@ -1,46 +1,97 @@
 //! The README's trunk: a macvlan network on one VLAN, and an ipvlan L3 network on another.
+//!
+//! Many cloud and container kernels lack ipvlan or 802.1Q. There, `cargo xtask demo` plays this chapter alone in a
+//! virtual machine while the tour starts, and passes the result to the tour's standard input.
 
-use testkit::{Error, Lan};
+use std::io;
 
-use crate::player::{Player, no_packet_loss};
+use packet::Frame;
+use serde_json::Value;
+use testkit::{Error, Lan, TestDaemon};
+
+use super::runtime::Runtime;
+use crate::macvlan::echo_request_from;
+use crate::player::{Player, no_packet_loss, print_line};
 use crate::prerequisites::KernelSupport;
-use crate::trunk::requests;
 
-/// Shows the trunk, or says where to see it if the kernel cannot.
-pub(super) fn play(player: &mut Player<'_>, lan: &Lan) -> Result<(), Error> {
-    if let Some(missing) = KernelSupport::probe()?.missing_for_trunk() {
-        player.print("");
-        player.print(format!("This kernel lacks {missing}. `cargo xtask demo lan` shows a VLAN trunk in a VM."));
-        return Ok(());
-    }
-    lan.add_vlans()?;
-    let _remote = lan.add_remote_host()?;
+const CREATE_BRIDGED: &str = "docker network create -d trunkline-macvlan --ipam-driver trunkline \\
+    -o parent=eth0.20 --subnet 192.168.20.0/24 --gateway 192.168.20.1 vlan20";
+const PING_ROUTER: &str = "docker run --rm --network vlan20 busybox ping -c 1 192.168.20.1";
+const CREATE_ROUTED: &str = "docker network create -d trunkline-ipvlan --ipam-driver trunkline \\
+    -o parent=eth0.30 -o ipvlan_mode=l3 --subnet 10.30.0.0/24 routed";
+const PING_INTERNET: &str = "docker run --rm --network routed busybox ping -c 1 1.1.1.1";
 
+/// Shows the chapter, from the virtual machine's result if `is_in_vm`.
+pub(super) fn play(player: &mut Player<'_>, runtime: Runtime, lan: &Lan, is_in_vm: bool) -> Result<(), Error> {
     player.section("802.1Q trunk: macvlan on VLAN 20, and ipvlan L3 on VLAN 30");
-    player.set_up(
-        "trunkline network create -d macvlan -o parent=eth0.20 --subnet 192.168.20.0/24 \\\n    \
-         --gateway 192.168.20.1 vlan20",
-    )?;
-    let ping = "trunkline run --rm --net vlan20 --ip 192.168.20.2 ping -c 1 192.168.20.1";
-    let is_tagged = crosses_trunk(player, lan, ping, "192.168.20.2", 20)?;
-    player.expect("the router gets the ping with VLAN tag 20, and answers", is_tagged);
-
-    player.set_up(
-        "trunkline network create -d ipvlan -o parent=eth0.30 --subnet 10.30.0.0/24 \\\n    \
-         -o ipvlan_mode=l3 routed",
-    )?;
-    player.set_up("ip address add 192.168.30.10/24 dev eth0.30")?;
-    player.set_up("ip route add default via 192.168.30.1 metric 5000")?;
-    let ping = "trunkline run --rm --net routed --ip 10.30.0.2 ping -c 1 203.0.113.10";
-    let is_tagged = crosses_trunk(player, lan, ping, "10.30.0.2", 30)?;
-    player.expect("a host beyond the router answers, through VLAN 30 and without NAT", is_tagged);
+    let Some(missing) = KernelSupport::probe()?.missing_for_trunk() else {
+        return connect_vlans(player, runtime, lan);
+    };
+    if is_in_vm {
+        print_line(format_args!(
+            "This kernel lacks {missing}, so this chapter runs in a virtual machine, without Docker."
+        ));
+        return replay(player);
+    }
+    player
+        .fall_back(&format!("This kernel lacks {missing}. `cargo xtask demo` runs this chapter in a virtual machine."));
     Ok(())
 }
 
-/// Runs `ping`, and returns whether it was answered and the router received it from `source` with the tag `vlan`.
+/// Plays only this chapter's commands, and returns the exit code. This is what the virtual machine runs.
+///
+/// The machine is usually emulated, where starting Docker would take longer than the whole tour.
+pub(crate) fn run_alone() -> Result<u8, Error> {
+    let lan = Lan::new()?;
+    let mut player = Player::new(vec![TestDaemon::start(&lan.host1)?]);
+    if let Err(error) = connect_vlans(&mut player, Runtime::TrunklineRun, &lan) {
+        player.record_abort(&error);
+    }
+    Ok(u8::from(player.has_failed()))
+}
+
+/// Waits for the virtual machine's result, and shows it.
+///
+/// The result is `{"output": TEXT, "success": BOOL}` of [`run_alone`], or `{"error": TEXT}` if the machine did not run.
+fn replay(player: &mut Player<'_>) -> Result<(), Error> {
+    let result: Value = serde_json::from_reader(io::stdin())
+        .map_err(|error| Error::Io { op: "read the virtual machine's result".to_owned(), source: error.into() })?;
+    if let Some(reason) = result["error"].as_str() {
+        player.fall_back(&format!("Skipping this chapter, because the virtual machine cannot start: {reason}"));
+        return Ok(());
+    }
+
+    player.replay(result["output"].as_str().unwrap_or_default());
+    if result["success"] != true {
+        player.expect("the chapter passes in the virtual machine", false);
+    }
+    Ok(())
+}
+
+fn connect_vlans(player: &mut Player<'_>, runtime: Runtime, lan: &Lan) -> Result<(), Error> {
+    lan.add_vlans()?;
+    let _remote = lan.add_remote_host()?;
+
+    player.on("host1").set_up(&runtime.command(CREATE_BRIDGED))?;
+    let is_tagged = crosses_trunk(player, lan, &runtime.command(PING_ROUTER), "192.168.20.", 20)?;
+    player.expect("the router receives the ping with VLAN tag 20, and answers", is_tagged);
+
+    player.set_up(&runtime.command(CREATE_ROUTED))?;
+    player.set_up("ip address add 192.168.30.10/24 dev eth0.30")?;
+    player.set_up("ip route add default via 192.168.30.1 metric 5000")?;
+    let is_tagged = crosses_trunk(player, lan, &runtime.command(PING_INTERNET), "10.30.0.", 30)?;
+    player.expect("a simulated host beyond the router answers, through VLAN 30 and without NAT", is_tagged);
+    Ok(())
+}
+
+/// Runs `ping`, and returns whether it was answered, and reached the router with the tag `vlan` from an address that
+/// starts with `source`.
 fn crosses_trunk(player: &mut Player<'_>, lan: &Lan, ping: &str, source: &str, vlan: u16) -> Result<bool, Error> {
     let capture = lan.router.capture("eth0")?;
     let output = player.run(&format!("{ping} | grep loss"))?;
-    let is_tagged = requests(&capture, source).iter().any(|frame| frame.vlans() == [vlan]);
-    Ok(no_packet_loss(&output.stdout) && is_tagged)
+    let is_expected = |frame: &Frame| {
+        let sender = echo_request_from(frame);
+        frame.vlans() == [vlan] && sender.is_some_and(|address| address.to_string().starts_with(source))
+    };
+    Ok(no_packet_loss(&output.stdout) && capture.count(is_expected) > 0)
 }

@@ -1,10 +1,13 @@
-//! Runs the self-checking demo behind `cargo xtask demo overlay`, and the live cluster of `cargo xtask demo --web`.
+//! Runs the self-checking demos behind `cargo xtask demo`, and the live cluster of `cargo xtask demo --web`.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{Host, until};
+
+use crate::docs;
 
 /// Runs a demo that must pass its own checks, and returns its output.
 pub(crate) fn run(name: &str) -> String {
@@ -13,9 +16,57 @@ pub(crate) fn run(name: &str) -> String {
     text(&output.stdout)
 }
 
+/// Runs the tour after the shell script `prepare`, which can change the mounts that the tour sees.
+fn run_tour_after(prepare: &str, flags: &[&str]) -> Output {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", &format!("{prepare}\nexec \"$@\""), "sh"]);
+    command.arg(crate::fixtures::bin_dir().join("trunkline-demo")).arg("tour").args(flags).output().unwrap()
+}
+
+/// Asserts that the tour's `output` shows each of the README's Docker `commands` after a prompt.
+pub(crate) fn assert_typed(output: &str, commands: &[String]) {
+    assert!(commands.len() >= 6, "{commands:?}");
+    let output = docs::join_lines(output);
+    for command in commands {
+        assert!(output.contains(&format!("$ {command}")), "the tour does not type `{command}`:\n{output}");
+    }
+}
+
 #[test]
-fn overlay_demo_succeeds() {
-    run("overlay");
+fn tour_types_the_readmes_docker_commands() {
+    let output = run("tour");
+    // This kernel may lack VLANs, so `vm::demo::` checks the commands for the trunk.
+    let mut commands = docs::readme_docker_commands();
+    commands.retain(|command| !command.contains("vlan20") && !command.contains("routed"));
+    assert_typed(&output, &commands);
+    assert!(!output.contains("trunkline run"), "{output}");
+}
+
+#[test]
+fn tour_continues_if_dockerd_cannot_start() {
+    let output = run_tour_after("mount --bind /bin/false $(command -v dockerd)", &[]);
+    let stdout = text(&output.stdout);
+    assert!(output.status.success(), "{stdout}\n{}", text(&output.stderr));
+    assert_eq!(stdout.matches("Docker cannot start here").count(), 1, "{stdout}");
+    assert!(stdout.contains("host2$ trunkline run --rm --network app busybox ping -c 1 db"), "{stdout}");
+    assert!(!stdout.contains("$ docker "), "{stdout}");
+}
+
+#[test]
+fn tour_with_strict_fails_if_docker_cannot_run_a_container() {
+    let output = run_tour_after("mount --bind /bin/false $(command -v runc)", &["--strict"]);
+    let stdout = text(&output.stdout);
+    assert!(!output.status.success(), "{stdout}");
+    assert!(stdout.contains("Docker cannot start here"), "{stdout}");
+    // Everything else passes with `trunkline run`.
+    assert_eq!(stdout.matches("FAILED").count(), 1, "{stdout}");
+    assert!(stdout.contains("FAILED: the tour uses Docker"), "{stdout}");
+}
+
+#[test]
+fn overlay_demo_succeeds_with_docker() {
+    let output = run("overlay");
+    assert!(output.contains("docker1$ docker run"), "{output}");
 }
 
 #[test]
@@ -42,7 +93,7 @@ fn web_demo_serves_a_live_cluster_and_cleans_up() {
     let socket = output.iter().find_map(|line| line.split_once("--socket ")?.1.split(' ').next()).unwrap();
     kill_process(Pid::from_child(&demo), Signal::INT).unwrap();
     assert!(demo.wait().unwrap().success());
-    assert!(!std::path::Path::new(socket).ancestors().nth(2).unwrap().exists());
+    assert!(!Path::new(socket).ancestors().nth(2).unwrap().exists());
     assert!(!desktop.output("curl", ["-s", address]).unwrap().success());
 }
 

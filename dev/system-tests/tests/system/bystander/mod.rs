@@ -16,7 +16,7 @@ const PUBLIC_NAME: &str = "www.example.com";
 /// Long enough for dhcpcd to give up on an interface, and to assign it a link-local address instead.
 const IDLE_TIME: Duration = Duration::from_secs(12);
 
-/// The README's file, with an image that the tests have.
+/// The Compose file from the guide to `trunkline setup`, with an image that the tests have.
 const COMPOSE_FILE: &str = "
 services:
   web: { image: busybox, command: httpd -f -p 8096, init: true, networks: [lan], ports: ['80:8096'] }

@@ -8,7 +8,7 @@ fn lan_demo_succeeds() {
 }
 
 #[test]
-fn tour_shows_the_trunk() {
+fn tour_shows_the_trunk_with_docker() {
     let output = demo::run("tour");
-    assert!(output.contains("ok: a host beyond the router answers"), "{output}");
+    demo::assert_typed(&output, &crate::docs::readme_docker_commands());
 }

@@ -1,10 +1,12 @@
 //! `cargo xtask demo`: builds Trunkline and runs a demo in private network namespaces.
 
+mod tour;
+
 use std::path::PathBuf;
 
 use crate::error::Error;
 use crate::scratch::ScratchDir;
-use crate::setup::{packages, services};
+use crate::setup::{packages, services, unpacked};
 use crate::{cargo, deb, dist, lab, progress, rootfs, vm};
 
 /// The arguments of `cargo xtask demo`.
@@ -16,11 +18,14 @@ pub(crate) struct Args {
     /// Also save the terminal output as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
+    /// Fail if the tour has to do without Docker, or has to skip a chapter
+    #[arg(long)]
+    strict: bool,
     /// Keep a cluster running and serve its live map to your browser; installs Node.js
-    #[arg(long, conflicts_with_all = ["demo", "svg"])]
+    #[arg(long, conflicts_with_all = ["demo", "svg", "strict"])]
     web: bool,
     /// Open a root shell on simulated machines with Docker and Trunkline, to type your own commands
-    #[arg(long, conflicts_with_all = ["demo", "svg", "web"])]
+    #[arg(long, conflicts_with_all = ["demo", "svg", "strict", "web"])]
     shell: bool,
     #[command(flatten)]
     binaries: dist::Prebuilt,
@@ -28,42 +33,66 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Demo {
-    /// A short tour of macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
+    /// A short tour with Docker: macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
     Tour,
     /// macvlan, ipvlan and VLAN trunks in depth; uses a virtual machine if this kernel lacks them
     Lan,
-    /// An overlay between two hosts on etcd
+    /// An overlay between two Docker hosts, with Consul and Serf
     Overlay,
 }
 
 /// Runs the demo and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
+    if args.demo != Demo::Tour && (args.svg.is_some() || args.strict) {
+        return Err(Error::Usage("--svg and --strict are only available for the tour".to_owned()));
+    }
     lab::require()?;
     if args.shell {
         return shell(&args.binaries);
     }
 
-    let (name, extra_packages, servers): (_, _, &[_]) = match args.demo {
-        _ if args.web => ("web", [].as_slice(), &[services::ETCD]),
-        Demo::Tour => ("tour", [].as_slice(), &[services::ETCD]),
-        Demo::Lan => ("lan", packages::LAN_DEMO, &[]),
-        Demo::Overlay => ("overlay", packages::OVERLAY_DEMO, &[services::ETCD, services::SERF]),
+    let (name, prepare): (_, fn() -> Result<(), Error>) = match args.demo {
+        _ if args.web => ("web", prepare_web),
+        Demo::Tour => return tour::run(args),
+        Demo::Lan => ("lan", prepare_lan),
+        Demo::Overlay => ("overlay", prepare_overlay),
     };
-    packages::install(&[packages::TOUR, extra_packages])?;
-    services::unpack(&[&[services::BUSYBOX], servers].concat())?;
-    let binaries = args.binaries.or_build(|| cargo::build_like_tests(&["trunkline", "trunkline-demo"]))?;
-    let mut command = vec![binaries.join("trunkline-demo").display().to_string(), name.to_owned()];
-    if let Some(path) = &args.svg {
-        if args.demo != Demo::Tour {
-            return Err(Error::Usage("--svg is only available for the tour".to_owned()));
-        }
-        command.push(format!("--svg={}", path.display()));
-    }
+    let (binaries, ()) = build_while(args, prepare)?;
+    let command = vec![binaries.join("trunkline-demo").display().to_string(), name.to_owned()];
     let mut variables = vec![("TRUNKLINE_BIN", binaries.join("trunkline"))];
     if args.web {
         variables.push(("TRUNKLINE_WEB_DIR", args.binaries.page()?));
     }
     vm::run_on_suitable_kernel(command, &variables, args.demo == Demo::Lan)
+}
+
+/// Builds the binaries while `prepare` downloads what the demo needs. Returns their directory, and its result.
+fn build_while<T: Send>(args: &Args, prepare: fn() -> Result<T, Error>) -> Result<(PathBuf, T), Error> {
+    let build = || args.binaries.or_build(|| cargo::build_like_tests(&["trunkline", "trunkline-demo"]));
+    let (prepared, binaries) = progress::join(prepare, build);
+    Ok((binaries?, prepared?))
+}
+
+fn prepare_web() -> Result<(), Error> {
+    packages::install(&[packages::TOUR])?;
+    services::unpack(&[services::BUSYBOX, services::ETCD])
+}
+
+fn prepare_lan() -> Result<(), Error> {
+    packages::install(&[packages::TOUR, packages::LAN_DEMO])?;
+    services::unpack(&[services::BUSYBOX])
+}
+
+fn prepare_overlay() -> Result<(), Error> {
+    packages::install(&[packages::TOUR, packages::OVERLAY_DEMO])?;
+    services::unpack(&[services::BUSYBOX, services::SERF])?;
+    unpacked::consul()?;
+    prepare_docker()
+}
+
+fn prepare_docker() -> Result<(), Error> {
+    services::unpack_docker()?;
+    lab::load_bridge_filter()
 }
 
 /// Prepares the machines' Debian system and the package, and runs the shell. Returns its exit code.
