@@ -35,6 +35,31 @@ pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap_or_else(|error| panic!("failed to read {path}: {error}"))
 }
 
+/// Returns the README from the line `first` up to the line `end`, both of which are headings.
+fn readme_between(first: &str, end: &str) -> String {
+    let readme = read("README.md");
+    let (_, rest) = readme.split_once(&format!("\n{first}\n")).unwrap();
+    let (text, _) = rest.split_once(&format!("\n{end}\n")).unwrap();
+    text.to_owned()
+}
+
+/// Returns the Docker commands of the README's examples for a LAN, a trunk and an overlay, without `sudo`.
+pub(crate) fn readme_docker_commands() -> Vec<String> {
+    let examples = join_lines(&readme_between("## How to use it", "## What else it does"));
+    let mut commands = Vec::new();
+    for line in examples.lines() {
+        if let Some((_, arguments)) = line.split_once("sudo docker ") {
+            commands.push(format!("docker {arguments}"));
+        }
+    }
+    commands
+}
+
+/// Joins the lines of commands that continue after a backslash.
+pub(crate) fn join_lines(text: &str) -> String {
+    text.replace("\\\n    ", "")
+}
+
 /// Lists the files under a directory of the repository, recursively.
 fn list_files(directory: &str) -> Vec<String> {
     let mut files = Vec::new();
@@ -55,7 +80,6 @@ fn readme_works_without_restarting_docker() {
         node.start_docker();
     }
     host.machine.start_sample_projects().unwrap();
-    crate::fixtures::recipes::import_images(&host.machine);
     let docker_pid = || host.ok("systemctl show docker -P MainPID");
     let before = docker_pid();
     // The page starts on a host that has the package, and then installs it again.
@@ -63,7 +87,7 @@ fn readme_works_without_restarting_docker() {
     run_page("README.md", &[&host, &host2, &laptop]);
     assert_eq!(docker_pid(), before);
     until!(laptop.shell("curl -m 5 http://jellyfin.local/health").stdout == "Healthy\n");
-    until!(laptop.shell("curl -m 5 http://homeassistant.local").stdout == "homeassistant\n");
+    until!(laptop.shell("curl -m 5 http://web.local").stdout == "Hello from the LAN\n");
     until!(host.ok("setpriv --reuid nobody trunkline status").contains("http://jellyfin.local"));
 }
 

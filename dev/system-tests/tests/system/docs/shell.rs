@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use testkit::{Host, until, wait_for};
 
 use super::markdown::{self, Action};
-use super::read;
+use super::{read, readme_between};
 use crate::fixtures::{bin_dir, terminal};
 
 /// The demo, and the user's side of its terminal.
@@ -78,12 +78,11 @@ impl Demo {
         self.try_run(command).unwrap_or_else(|| panic!("`{command}` failed on {}", self.machine))
     }
 
-    /// Types the examples above the README's first section.
+    /// Types the README's examples, except for the commands that build and install Trunkline.
     fn type_examples(&mut self, has_trunk: bool) {
-        let readme = read("README.md");
-        let (introduction, _) = readme.split_once("\n## ").unwrap();
+        let examples = readme_between("## How to use it", "## Should you use it?");
         let mut printed = String::new();
-        for block in markdown::parse(introduction).unwrap() {
+        for block in markdown::parse(&examples).unwrap() {
             match block.hosts[0].as_str() {
                 "trunk" if has_trunk => self.goto("host1"),
                 "trunk" => continue,
@@ -93,7 +92,11 @@ impl Demo {
                 let Action::Run { script, expected } = action else { panic!("the examples need a file") };
                 let mut output = String::new();
                 for command in markdown::complete_abbreviations(&script, &printed).replace("\\\n", "").lines() {
-                    output += &self.run(command);
+                    if block.retry {
+                        output += &wait_for(command, || self.try_run(command));
+                    } else {
+                        output += &self.run(command);
+                    }
                 }
                 // A terminal also shows the command itself, progress and warnings.
                 assert!(markdown::output_matches(&format!("...{expected}..."), &output), "expected:\n{expected}");
@@ -156,8 +159,8 @@ fn readme_examples_work_and_exit_removes_everything() {
 
     demo.type_examples(has_trunk);
     demo.goto("host1");
-    let readme = read("README.md");
-    let (compose_file, _) = readme.split_once("```yaml\n").unwrap().1.split_once("```").unwrap();
+    let guide = read("docs/guides/setup.md");
+    let (compose_file, _) = guide.split_once("```yaml\n").unwrap().1.split_once("```").unwrap();
     demo.run(&format!("printf '{}' >compose.yaml; sudo docker compose up -d", compose_file.replace('\n', "\\n")));
 
     demo.goto("laptop");
