@@ -49,6 +49,8 @@ pub(crate) struct EndpointRequest {
     pub(crate) reach: Reach,
     /// What the container had before.
     pub(crate) previous: Previous,
+    /// The assignment whose addresses the runtime has only passed back. See [`crate::addresses::repeated`].
+    pub(crate) repeated: Option<PreviousAssignment>,
     /// See [`crate::RuntimeEndpoint::precedes_dhcp_server`].
     pub(crate) precedes_dhcp_server: bool,
     /// The IPv4 prefix length from the DHCP lease.
@@ -69,8 +71,21 @@ impl EndpointRequest {
         self.prefix.is_some() && self.ip.map(IpAddr::V4) == Some(address)
     }
 
-    /// Requests `address`. The first one of each family becomes the primary address.
+    /// Returns whether the user chose the requested MAC address.
+    pub(crate) fn has_static_mac(&self) -> bool {
+        self.mac.is_some() && self.mac != self.repeated.as_ref().and_then(|old| old.mac)
+    }
+
+    /// Returns whether Trunkline or a DHCP server chose the requested IP addresses.
+    pub(crate) fn repeats_dynamic_addresses(&self) -> bool {
+        self.repeated.as_ref().is_some_and(|old| !old.fixed)
+    }
+
+    /// Requests `address`. The first one of each family becomes the primary address, and a repeated one counts once.
     pub(crate) fn add_address(&mut self, address: IpAddr) {
+        if self.addresses().contains(&address) {
+            return;
+        }
         match address {
             IpAddr::V4(address) if self.ip.is_none() => self.ip = Some(address),
             IpAddr::V6(address) if self.ip6.is_none() => self.ip6 = Some(address),
@@ -127,18 +142,10 @@ impl EndpointRequest {
         };
         for text in &spec.secondary_ips {
             request.add_address(parse_address("IP address", text, "expected IPv4 or IPv6 notation")?);
+            check_address_count(request.addresses().len())?;
         }
 
-        let addresses = request.addresses();
-        check_address_count(addresses.len().max(request.range_sets.len()))?;
-        for (index, address) in addresses.iter().enumerate() {
-            if addresses[..index].contains(address) {
-                return Err(Error::Invalid(
-                    ErrorCode::InvalidArgument,
-                    format!("address {address} is requested twice"),
-                ));
-            }
-        }
+        check_address_count(request.range_sets.len())?;
         Ok(request)
     }
 
@@ -186,6 +193,7 @@ impl EndpointRequest {
             fixed: false,
             static_mac: false,
             given_web_port: None,
+            moved_from: None,
             fingerprint: self.fingerprint,
             created: system::now(),
         }

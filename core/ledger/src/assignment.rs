@@ -1,6 +1,6 @@
 //! The addresses that a container had, and the identity by which it is recognized when it returns.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use model::{Container, Endpoint, ExposedTarget, HostId, MacAddr, Name, Owner, Runtime, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,9 @@ const COMPOSE_SERVICE: (&str, &str) = (model::compose::ONE_OFF, "False");
 pub struct PreviousAssignment {
     /// The endpoint's IP addresses, primary ones first.
     pub addresses: Vec<IpAddr>,
+    /// See [`Endpoint::moved_from`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<Ipv4Addr>,
     /// The MAC address, unless the user chose it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<MacAddr>,
@@ -36,6 +39,7 @@ impl PreviousAssignment {
         let (label, value) = COMPOSE_SERVICE;
         Self {
             addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
+            moved_from: endpoint.moved_from,
             // A remembered MAC address can pass to another container. If the user chose it, its owner could then not
             // start, so a static one is not remembered.
             mac: if endpoint.static_mac { None } else { endpoint.ep_iface.mac },

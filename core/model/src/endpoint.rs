@@ -1,7 +1,7 @@
 //! Endpoint records. An endpoint attaches a network namespace to a network.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -208,6 +208,9 @@ pub struct Endpoint {
     /// MTU from the DHCP lease, in bytes. Used only if the network does not set an MTU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
+    /// The address of the first lease, if the DHCP server has moved the endpoint since. Runtimes know only this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<Ipv4Addr>,
     /// Bandwidth limits, labels, and an explicit metric that overrides `route_priority`.
     #[serde(flatten)]
     pub options: EndpointOptions,

@@ -26,5 +26,6 @@ pub(crate) mod obsolete;
 pub(crate) mod previous;
 pub(crate) mod recall;
 pub(crate) mod removal;
+pub(crate) mod repeated;
 pub(crate) mod reuse;
 pub(crate) mod slots;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv6Net};
 use kernel::LinkRef;
-use model::{Attachment, Endpoint, EndpointId, NamespaceId, NetworkId, Problem, SandboxId};
+use model::{Attachment, Endpoint, EndpointId, MacAddr, NamespaceId, Network, NetworkId, Problem, SandboxId};
 
 use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::index;
@@ -189,6 +189,7 @@ impl LocalEndpoints {
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
 
         local.endpoint.ep_iface = endpoint.ep_iface.clone();
+        local.endpoint.moved_from = endpoint.moved_from;
         local.endpoint.routes.clone_from(&endpoint.routes);
         local.endpoint.aliases.clone_from(&endpoint.aliases);
         local.endpoint.container.clone_from(&endpoint.container);
@@ -375,9 +376,25 @@ impl LocalEndpoints {
     }
 
     pub(crate) fn set_link(&mut self, id: &EndpointId, link: LinkRef) {
-        if let Some(local) = self.all.get_mut(id) {
-            local.link = Some(link);
+        let Some(local) = self.all.get_mut(id) else { return };
+        let assigned = local.endpoint.ep_iface.mac;
+        let known = local.link.as_ref().map_or(assigned, |known| known.mac);
+        if assigned.is_some() && known != link.mac {
+            self.changes.publish(Change::LocalEndpoint(id.clone()));
         }
+        local.link = Some(link);
+    }
+
+    /// Returns the MAC address under which the LAN knows an endpoint, or `None` if it shares its parent's.
+    ///
+    /// The record has the assigned one, which the container or a chained CNI plugin may have replaced.
+    pub(crate) fn mac_on_lan(&self, network: &Network, endpoint: &Endpoint) -> Option<MacAddr> {
+        let assigned = endpoint.ep_iface.mac?;
+        // A guard passes only the assigned MAC address.
+        if endpoint.is_guarded(network) {
+            return Some(assigned);
+        }
+        Some(self.link(&endpoint.id).and_then(|link| link.mac).unwrap_or(assigned))
     }
 
     pub(crate) fn problem(&self, id: &EndpointId) -> Option<&Problem> {

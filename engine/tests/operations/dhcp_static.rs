@@ -1,9 +1,9 @@
 //! Tests static addresses on networks whose other endpoints get leases.
 
 use dhcp::fake::DhcpOption;
+use model::ErrorCode;
 use model::request::EndpointSpec;
 use model::view::EndpointView;
-use model::{Container, ErrorCode};
 use trunkline_engine::Error;
 
 use crate::assert_error;
@@ -62,21 +62,4 @@ fn static_address_must_be_unused_and_on_the_lan() {
         assert_error(&error, ErrorCode::AddressInUse, &[user]);
     }
     assert_error(&join_at(&fixture, "far", "10.0.0.9").unwrap_err(), ErrorCode::AddressOutOfRange, &["192.0.2.0/24"]);
-}
-
-/// `podman network reload` passes the container's current addresses as static ones.
-#[test]
-fn container_that_repeats_its_leased_addresses_keeps_its_lease() {
-    let (fixture, _) = with_dhcp_server();
-    fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
-    fixture.sandbox("web");
-    let container = Container { id: Container::field("1234"), name: Container::field("web"), ..Container::default() };
-    let mut request = EndpointSpec { name: "web".into(), container, ..EndpointSpec::default() };
-    for _ in 0..3 {
-        let view = fixture.connect("n", "web", request.clone()).unwrap();
-        assert_eq!(view.lease.unwrap().address.to_string(), "192.0.2.100/24");
-        request.ip = Some(view.addresses[0].addr().to_string());
-        request.mac_address = view.mac.map(|mac| mac.to_string());
-        fixture.disconnect("n", "web").unwrap();
-    }
 }

@@ -50,6 +50,7 @@ mod ordering;
 mod policy_addresses;
 mod policy_records;
 mod probes;
+mod repeated_addresses;
 mod route_export;
 mod runtime_plugins;
 mod several_addresses;

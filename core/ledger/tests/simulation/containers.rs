@@ -43,6 +43,7 @@ pub(crate) fn stop(holder: Holder, address: usize, keep: Keep, now: Timestamp) -
     let addresses = vec![PLACES[address].address];
     let assignment = PreviousAssignment {
         addresses,
+        moved_from: None,
         mac: None,
         fixed: false,
         is_service: false,

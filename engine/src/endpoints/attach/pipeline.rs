@@ -1,13 +1,13 @@
 //! Runs the stages of an attach in order: prepare, acquire addresses, reserve, commit and publish.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use kernel::LinkRef;
 use model::request::{ConnectRequest, Target};
 use model::view::EndpointView;
 use model::{EndpointId, ErrorCode, Network, Runtime};
 
-use crate::addresses::reuse;
+use crate::addresses::{repeated, reuse};
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
@@ -17,9 +17,8 @@ use crate::endpoints::attach::shortage::Shortage;
 use crate::endpoints::attach::{Workload, commit, prepare, reserve, retry};
 use crate::endpoints::failed_starts::FailedStarts;
 use crate::endpoints::permission::Caller;
-use crate::endpoints::{permission, target};
+use crate::endpoints::{permission, reloads, target};
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::static_address;
 use crate::managers::set::Managers;
 use crate::networks::define;
 use crate::registry::phase::Phase;
@@ -43,17 +42,22 @@ pub(crate) fn connect_for(
     network: &str,
     request: &ConnectRequest,
 ) -> Result<EndpointView, Error> {
+    let began = SystemTime::now();
     let result = connect(cx, managers, caller, network, request);
 
-    let is_podman = request.endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Podman);
-    if is_podman
+    if let Ok(endpoint) = &result {
+        cx.restarts.record(endpoint, request.endpoint.is_restart, Instant::now());
+    }
+    if let Err(error) = &result
+        && let Some(owner) = &request.endpoint.owner
+        && owner.runtime == Runtime::Podman
         && caller.is_root()
-        && let Err(error) = &result
+        && !reloads::has_detached(cx, owner)
         && let Target::Path(namespace) = &request.target
     {
         let failed = FailedStarts::new(cx.intents.path(), Runtime::Podman);
         let error = error.code().annotate(&error.to_string());
-        failed.insert_for_podman(&request.endpoint.container, namespace, &error);
+        failed.insert_for_podman(&request.endpoint.container, namespace, began, &error);
     }
     result
 }
@@ -74,7 +78,7 @@ fn connect(
     permission::authorize_target(cx, caller, &attachment)?;
     let attach_to = |network: &str| {
         let mut workload = Workload::direct(cx, &request.endpoint, attachment.clone())?;
-        static_address::keep_lease_on_reload(cx, network, &mut workload.request);
+        repeated::recognize(cx, network, &mut workload.request)?;
         attach(cx, managers, network, &workload)
     };
     let Some(definition) = &request.define else {
@@ -236,6 +240,9 @@ fn publish(
     }
     drop(registry);
 
+    if let Some(owner) = &endpoint.owner {
+        reloads::end(cx, owner);
+    }
     for manager in managers.iter() {
         manager.on_attached(cx, network, endpoint);
     }

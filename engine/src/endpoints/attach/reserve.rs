@@ -53,7 +53,7 @@ pub(super) fn reserve(
 
     let outage = cx.records.outage();
     request.reach = shortage.reach(outage.is_some());
-    let has_static_mac = workload.request.mac.is_some();
+    let has_static_mac = workload.request.has_static_mac();
     let question = Question { request: &request, assigned: workload.assigned(), has_static_mac, outage, random };
     let (ep_iface, allocation) = assign::assign(&mut registry, &network, question)?;
 
@@ -64,8 +64,8 @@ pub(super) fn reserve(
     // MAC address that has the lease. An ipvlan endpoint has none, so its IP address is marked as static instead.
     let is_pinned = workload.handoff.is_some() && endpoint.options.ip.is_some() && endpoint.ep_iface.mac.is_none();
     let is_static = allocation.is_static || static_address::requested(&network, &workload.request).is_some();
-    endpoint.fixed = is_static || is_pinned;
-    endpoint.static_mac = workload.request.mac.is_some() || endpoint.options.ip.is_some();
+    endpoint.fixed = (is_static && !workload.request.repeats_dynamic_addresses()) || is_pinned;
+    endpoint.static_mac = has_static_mac || endpoint.options.ip.is_some();
     if let Err(error) = admit(managers, &registry, &network, &mut endpoint) {
         allocate::unclaim(&mut registry, &network, endpoint.ep_iface.addresses());
         return Err(error);

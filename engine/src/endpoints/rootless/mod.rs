@@ -4,16 +4,19 @@
 
 mod restrict;
 
-use model::request::{ConnectRequest, Target};
+use std::time::Instant;
+
+use model::request::{ConnectRequest, DisconnectRequest, Target};
 use model::rootless::{Account, split_user_path};
 use model::view::{EndpointView, NetworkView};
 use model::{Attachment, Endpoint, ErrorCode, Network};
 use restrict::NOT_PODMAN;
 
+use crate::addresses::repeated;
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::endpoints::attach::{Workload, pipeline};
-use crate::endpoints::detach;
+use crate::endpoints::{detach, reloads};
 use crate::managers::set::Managers;
 use crate::registry::index::Key;
 use crate::views::objects;
@@ -54,7 +57,8 @@ impl<'a> Rootless<'a> {
         let (network, quota) = self.authorize(name)?;
         let spec = restrict::restricted_spec(account, &network, request)?;
         let attachment = self.locate(&request.target)?;
-        let workload = Workload::direct(cx, &spec, attachment)?;
+        let mut workload = Workload::direct(cx, &spec, attachment)?;
+        repeated::recognize(cx, network.id.as_str(), &mut workload.request)?;
         restrict::check_addresses(&network, &workload.request)?;
 
         let _guard = cx.locks.take([Lock::Quota(network.id.clone(), account.uid)]);
@@ -74,20 +78,29 @@ impl<'a> Rootless<'a> {
             return Err(Error::Invalid(ErrorCode::LimitExceeded, message));
         }
 
-        pipeline::attach(cx, managers, network.id.as_str(), &workload)
+        let endpoint = pipeline::attach(cx, managers, network.id.as_str(), &workload)?;
+        cx.restarts.record(&endpoint, request.endpoint.is_restart, Instant::now());
+        Ok(endpoint)
     }
 
     /// Detaches one of the user's containers, even if the grant has ended.
     ///
     /// # Errors
     /// Fails if the user has no such endpoint, or if it cannot be removed.
-    pub fn disconnect(&self, name: &str, target: &Target) -> Result<EndpointView, Error> {
+    pub fn disconnect(&self, name: &str, request: &DisconnectRequest) -> Result<EndpointView, Error> {
         let network = self.cx.registry.lock().network(name)?.clone();
-        let Target::Owner(owner) = target else { return Err(Error::Forbidden(NOT_PODMAN.into())) };
-        let owner = Some(restrict::owner_for(self.account, owner)?);
-        let Some(endpoint) = self.endpoints(&network).into_iter().find(|endpoint| endpoint.owner == owner) else {
+        let Target::Owner(owner) = &request.target else { return Err(Error::Forbidden(NOT_PODMAN.into())) };
+        let owner = restrict::owner_for(self.account, owner)?;
+        if request.reload_pid.is_none() {
+            reloads::end(self.cx, &owner);
+        }
+
+        let Some(endpoint) = self.endpoints(&network).into_iter().find(|it| it.owner.as_ref() == Some(&owner)) else {
             return Err(Error::NotFound { object: ObjectKind::Endpoint, name: format!("on network {name}"), hint: "" });
         };
+        if let Some(pid) = request.reload_pid {
+            reloads::begin(self.cx, &endpoint, pid);
+        }
 
         let view = objects::endpoint_view(self.cx, self.managers, &endpoint.id)?;
         detach::lock_and_detach(self.cx, self.managers, &endpoint.id)?;

@@ -14,6 +14,8 @@ const MAX_MAPPINGS: usize = 128;
 /// The maximum number of published ports that differ from the container's. Every audit reads them from the kernel.
 const MAX_TRANSLATED_PORTS: usize = 4096;
 
+const SEVERAL_ADDRESSES: &str = "have several addresses in one IP family";
+
 pub(super) const NOT_PODMAN: &str = "permission denied: this socket serves only rootless Podman";
 
 /// Rejects a network on which a container could use more than its own addresses.
@@ -44,7 +46,8 @@ pub(super) fn owner_for(account: &Account, given: &Owner) -> Result<Owner, Error
     Ok(Owner { runtime: Runtime::Podman, container: format!("{}:{id}", account.uid), ifname: ifname.to_string() })
 }
 
-/// Copies the settings that a user may choose, and rejects a request that has others.
+/// Copies the settings that a user may choose, and rejects a request that has others. The caller must still
+/// [check the addresses](check_addresses).
 pub(super) fn restricted_spec(
     account: &Account,
     network: &Network,
@@ -56,7 +59,7 @@ pub(super) fn restricted_spec(
         return Err(Error::Forbidden(NOT_PODMAN.into()));
     }
     if let Some(action) = forbidden_action(network, given) {
-        return Err(Error::Forbidden(format!("permission denied: rootless containers cannot {action}")));
+        return Err(forbidden(action));
     }
 
     let Container { id, name, hostname, .. } = given.container.clone();
@@ -65,6 +68,8 @@ pub(super) fn restricted_spec(
     Ok(EndpointSpec {
         ip: given.ip.clone(),
         ip6: given.ip6.clone(),
+        secondary_ips: given.secondary_ips.clone(),
+        mac_address: given.mac_address.clone(),
         ifname: given.ifname.clone(),
         owner: Some(owner_for(account, owner)?),
         routes: given.routes.clone(),
@@ -85,14 +90,10 @@ fn forbidden_action(network: &Network, given: &EndpointSpec) -> Option<&'static 
     let translating = given.publish.iter().filter(|ports| ports.host != ports.endpoint);
     let translated: usize = translating.map(|ports| usize::from(ports.count)).sum();
 
-    if given.mac_address.is_some() {
-        Some("choose a MAC address")
-    } else if !given.secondary_ips.is_empty() || !given.range_sets.is_empty() {
-        Some("have several addresses in one IP family")
+    if !given.range_sets.is_empty() {
+        Some(SEVERAL_ADDRESSES)
     } else if ip.is_some() {
         Some("request an address from a DHCP server")
-    } else if network.settings.dhcp && given.ip.is_some() {
-        Some("have a static address on a DHCP network")
     } else if vendor_class.is_some() {
         Some("choose a DHCP vendor class")
     } else if labels.keys().any(|key| Labels::check_key(key).is_ok()) {
@@ -115,23 +116,36 @@ fn exceeds(requested: Option<Limit>, limit: Option<Limit>) -> bool {
     requested.burst.is_some() || limit.is_some_and(|limit| !(1..=limit.rate).contains(&requested.rate))
 }
 
-/// Rejects a static address that the user could not also have got dynamically.
+/// Rejects an IP or MAC address that the container did not have last, and could not also have got dynamically.
 pub(super) fn check_addresses(network: &Network, request: &EndpointRequest) -> Result<(), Error> {
     let settings = &network.settings;
+    if request.has_static_mac() {
+        return Err(forbidden("choose a MAC address"));
+    }
+    if !request.secondary.is_empty() {
+        return Err(forbidden(SEVERAL_ADDRESSES));
+    }
+    if settings.dhcp && request.ip.is_some() {
+        return Err(forbidden("have a static address on a DHCP network"));
+    }
+
+    let is_new = request.repeated.is_none();
     for address in request.addresses() {
         let subnet = network.subnet_of(address);
-        let reason = if subnet.is_some_and(|subnet| !subnet.is_dynamic(address)) {
+        let reason = if is_new && subnet.is_some_and(|subnet| !subnet.is_dynamic(address)) {
             "it is outside the network's IP range"
         } else if subnet.is_some_and(|subnet| subnet.gateway == Some(address) || settings.via.contains(&address)) {
             "it is a gateway"
-        } else if settings.failover {
+        } else if is_new && settings.failover {
             "the network has the failover option"
         } else {
             continue;
         };
-        return Err(Error::Forbidden(format!(
-            "permission denied: rootless containers cannot request {address}: {reason}"
-        )));
+        return Err(forbidden(&format!("request {address}: {reason}")));
     }
     Ok(())
+}
+
+fn forbidden(action: &str) -> Error {
+    Error::Forbidden(format!("permission denied: rootless containers cannot {action}"))
 }

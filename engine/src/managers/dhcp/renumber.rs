@@ -87,7 +87,10 @@ impl DhcpManager {
         resumed: bool,
     ) -> Result<(), Error> {
         let from = with_lease(network, endpoint, lease, before);
-        let to = with_lease(network, endpoint, before, lease);
+        let mut to = with_lease(network, endpoint, before, lease);
+        if address_differs(before, lease) {
+            to.moved_from.get_or_insert(before.address.addr());
+        }
         if *endpoint != to {
             let recorded = if address_differs(before, lease) {
                 record_change(cx, network, &to)
@@ -237,8 +240,8 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use dhcp::fake::Server;
-    use model::Endpoint;
     use model::request::{ConnectRequest, EndpointSpec, Target};
+    use model::{Container, Endpoint};
     use store::fake::FaultyStore;
     use testkit::until;
 
@@ -279,6 +282,33 @@ mod tests {
         host.detach(&endpoint);
         assert_eq!(server.lock().unwrap().leases.len(), 1);
         assert!(test_host::claims(&*host.engine.cx.store).unwrap().is_empty());
+    }
+
+    /// A runtime never hears of the move, so it passes the first address back.
+    #[test]
+    fn moved_container_that_repeats_its_first_address_keeps_its_new_lease() {
+        for chosen_mac in [None, Some("02:11:22:33:44:55".to_owned())] {
+            let (host, unnamed, server) = leased();
+            host.detach(&unnamed);
+            let name = Container::field("web");
+            let container = Container { id: Container::field("1234"), name, ..Container::default() };
+            let endpoint =
+                EndpointSpec { name: "web".into(), container, mac_address: chosen_mac, ..Default::default() };
+            let mut request = ConnectRequest { target: Target::Path(unnamed.attachment.path), endpoint, define: None };
+            let first = host.engine.connect("n", &request).unwrap();
+            let endpoint = host.engine.cx.registry.lock().endpoints.get(&first.id).unwrap().clone();
+
+            let client = server.lock().unwrap().leases.keys().next().unwrap().clone();
+            server.lock().unwrap().reservations.insert(client, [10, 9, 0, 102].into());
+            renew_at_age(&host, &endpoint, 1801);
+            host.detach(&endpoint);
+
+            request.endpoint.add_static_addresses([first.addresses[0].addr()]);
+            request.endpoint.mac_address = first.mac.map(|mac| mac.to_string());
+            let second = host.engine.connect("n", &request).unwrap();
+            assert_eq!(second.lease.map(|lease| lease.address.to_string()).as_deref(), Some("10.9.0.102/24"));
+            assert_eq!(second.mac, first.mac);
+        }
     }
 
     /// The second age is past the time at which the client stops extending its lease, and requests it anew.

@@ -24,27 +24,6 @@ pub(crate) fn requested(network: &Network, request: &EndpointRequest) -> Option<
     request.ip.filter(|_| network.settings.dhcp && request.options.ip.is_none())
 }
 
-/// Turns `request` into one for a lease if it only repeats the addresses that the same container had leased.
-///
-/// `podman network reload` passes the current IP and MAC addresses as static ones. Without its lease, the container
-/// would keep an address that the server can give to another device.
-pub(crate) fn keep_lease_on_reload(cx: &Context, network: &str, request: &mut EndpointRequest) {
-    let registry = cx.registry.lock();
-    let Ok(network) = registry.network(network) else { return };
-    let Some(address) = requested(network, request) else { return };
-    if request.mac.is_none() || request.container.id.is_none() {
-        return;
-    }
-
-    let own = choice::assignments(&registry, network)
-        .map(|(old, _)| old)
-        .filter(|old| old.holder.container.id == request.container.id);
-    let latest = own.max_by_key(|old| old.released);
-    if latest.is_some_and(|old| !old.fixed && old.addresses.contains(&address.into())) {
-        request.options.ip = Some(address);
-    }
-}
-
 /// Describes the stopped container whose static address is `address`, unless there is none or it is `claimant`.
 ///
 /// A removed container that may return counts too, but only if `claimant` is new to the network. The user may have
