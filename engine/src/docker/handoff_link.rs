@@ -264,7 +264,7 @@ pub(super) fn reconcile_staged(
 
         let moved = Endpoint { attachment, ..endpoint.clone() };
         cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
-        announce_moved_link(cx, network, &moved, &link.info);
+        links::watch_and_announce(cx, network, &moved, &LinkRef::from(&link.info));
         // The managers configure all of the endpoint's interfaces together.
         let connected = managers.egress.repair_link(cx, network, &moved);
         // The reading above cannot be shared. It precedes the watch, so no event would report what it has missed.
@@ -274,12 +274,6 @@ pub(super) fn reconcile_staged(
         return connected.and(configured).and(repaired);
     }
     managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint))
-}
-
-/// Watches the sandbox and announces the addresses of a link that the runtime is about to bring up.
-fn announce_moved_link(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkInfo) {
-    let link = LinkRef { mac: endpoint.ep_iface.mac.or(link.mac), ..LinkRef::from(link) };
-    links::watch_and_announce(cx, network, endpoint, &link);
 }
 
 fn reconcile_live(

@@ -163,7 +163,6 @@ pub(crate) fn watch_sandbox_of(cx: &Context, endpoint: &Endpoint) {
 
 pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkRef) {
     let Netns::Sandbox(sandbox) = namespaces::netns_of(&endpoint.attachment) else { return };
-    let Some(mac) = link.mac else { return };
     let advertise = network.settings.advertise;
     // Routed interfaces do not use ARP, so there are no neighbor caches to update.
     if network.settings.driver.is_routed() || advertise.count == 0 {
@@ -177,7 +176,6 @@ pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, lin
         sandbox,
         link: link.name.clone(),
         index: link.index,
-        mac,
         addresses: endpoint.addresses().map(|address| address.addr()).collect(),
         count: if is_crowded && network.settings.driver.has_stored_peers() { 1 } else { advertise.count },
         repeat_from: if is_crowded { repeating_parent(cx, network, endpoint) } else { None },

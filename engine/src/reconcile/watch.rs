@@ -3,13 +3,13 @@
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-use kernel::{Events, KernelEvent};
+use kernel::{Events, KernelEvent, LinkRef};
 use model::{Network, Stage};
 
 use crate::context::Context;
 use crate::docker::{handoff_link, recreate_link};
 use crate::endpoints::{run_sandboxes, sysctls};
-use crate::interfaces::{host_ip, links};
+use crate::interfaces::{host_ip, links, sandbox};
 use crate::managers::Repair;
 use crate::managers::set::Managers;
 use crate::nftables::Owner;
@@ -159,6 +159,7 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
         KernelEvent::SandboxChanged(namespace) => {
             cx.readings.invalidate(namespace);
             follow_sysctls(cx, managers, namespace);
+            follow_mac_addresses(cx, namespace);
         }
         KernelEvent::SandboxLinkGone { namespace, .. } => reconcile_sandbox(cx, managers, namespace),
         KernelEvent::NamespaceGone(namespace) => run_sandboxes::namespace_gone(cx, managers, namespace),
@@ -263,6 +264,31 @@ fn follow_sysctls(cx: &Context, managers: &Managers, namespace: &model::Namespac
         };
         if let Err(error) = sysctls::follow(cx, managers, &id) {
             tracing::warn!(%error, "failed to record a container's sysctls; will retry");
+        }
+    }
+}
+
+/// Records and announces the MAC addresses that a container on a LAN has changed. The first announcement may have
+/// come just before a chained CNI plugin set another one.
+fn follow_mac_addresses(cx: &Context, namespace: &model::NamespaceId) {
+    let ids: Vec<_> = cx.registry.lock().endpoints.inside(namespace).iter().map(|it| it.id.clone()).collect();
+    for id in ids {
+        let Some((network, endpoint)) = cx.registry.lock().committed_endpoint(&id) else { continue };
+        if endpoint.ep_iface.mac.is_none() || network.settings.driver.is_overlay() || endpoint.is_guarded(&network) {
+            continue;
+        }
+
+        let Some(observed) = sandbox::observe_endpoint(cx, &endpoint).unwrap_or_default().pop() else { continue };
+        let link = LinkRef::from(&observed.info);
+        let mut registry = cx.registry.lock();
+        if registry.endpoints.mac_on_lan(&network, &endpoint) == link.mac {
+            continue;
+        }
+        registry.endpoints.set_link(&id, link.clone());
+        drop(registry);
+
+        if endpoint.addresses().all(|address| observed.addresses.contains(&address)) {
+            links::announce(cx, &network, &endpoint, &link);
         }
     }
 }

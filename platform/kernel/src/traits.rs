@@ -91,9 +91,7 @@ pub struct Announcement {
     pub link: String,
     /// The link's index in the sandbox.
     pub index: u32,
-    /// The link's MAC address.
-    pub mac: MacAddr,
-    /// The IP addresses to announce.
+    /// The IP addresses to announce. Each round has the MAC address that the link has at that time.
     pub addresses: Vec<IpAddr>,
     /// The number of rounds to send, at least 1.
     pub count: u32,

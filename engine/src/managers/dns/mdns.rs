@@ -63,13 +63,20 @@ impl DnsManager {
     }
 
     /// Describes an endpoint that has `addresses` to the DNS server's responder.
-    pub(super) fn mdns_record(&self, cx: &Context, endpoint: &Endpoint, addresses: &[IpAddr]) -> MdnsEndpoint {
+    pub(super) fn mdns_record(
+        &self,
+        cx: &Context,
+        registry: &Registry,
+        network: &Network,
+        endpoint: &Endpoint,
+        addresses: &[IpAddr],
+    ) -> MdnsEndpoint {
         let assigned = endpoint.ep_iface.addresses();
         let ipv6 = addresses.iter().filter(|address| address.is_ipv6());
         let advertised = ipv6.filter_map(|address| IpNet::new(*address, SLAAC_PREFIX_LEN).ok());
         MdnsEndpoint {
             names: self.permitted_names(cx, endpoint),
-            mac: endpoint.ep_iface.mac,
+            mac: registry.endpoints.mac_on_lan(network, endpoint),
             link_local: link_local(endpoint),
             held: self.mdns.lock().get(&endpoint.id).map(|status| status.held.clone()).unwrap_or_default(),
             subnets: assigned.chain(advertised).map(|address| address.trunc()).collect(),

@@ -8,6 +8,7 @@ use model::{Container, Endpoint, Name, Network, Runtime};
 
 use crate::context::Context;
 use crate::interfaces::namespaces;
+use crate::managers::dns::podman::OtherNetworks;
 use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
 use crate::registry::{Registry, trust};
 
@@ -31,7 +32,8 @@ impl DnsManager {
         let mut addresses = endpoint.ips(network);
         addresses.retain(|address| endpoint.allows_family_of(*address));
 
-        let mdns = mdns::is_enabled(registry, network).then(|| self.mdns_record(cx, endpoint, &addresses));
+        let mdns =
+            mdns::is_enabled(registry, network).then(|| self.mdns_record(cx, registry, network, endpoint, &addresses));
         let availability = self.availability(endpoint);
         let is_local = registry.endpoints.contains_key(&endpoint.id);
         let sandbox = if endpoint.exposed.is_some() {
@@ -83,6 +85,7 @@ impl DnsManager {
         endpoint: &Endpoint,
         sources: Vec<IpAddr>,
     ) -> LocalDnsEndpoint {
+        let OtherNetworks { bridges, has_rootless_bridge } = self.other_networks(&endpoint.id);
         LocalDnsEndpoint {
             sources,
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
@@ -90,6 +93,8 @@ impl DnsManager {
             lease: self.leases.dns_of(endpoint).as_ref().map(resolver::lease_settings).unwrap_or_default(),
             redirect: self.redirect_of(registry, &endpoint.id).unwrap_or_default(),
             upstreams: self.upstreams.lock().get(&endpoint.id).cloned(),
+            bridges,
+            has_rootless_bridge,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Sends gratuitous ARP and unsolicited neighbor advertisements in the background.
 
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{mem, thread};
@@ -8,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 use rustix::net::netdevice::index_to_name;
 use socket2::{Domain, Socket, Type};
 
-use crate::sys::PacketSocket;
+use crate::sys::{Interface, PacketSocket};
 use crate::workers::Workers;
 use crate::{Announcement, Error, Namespace};
 
@@ -185,16 +186,20 @@ fn send_all(announcement: &Announcement, parent: Option<u32>, boot: &str) -> Res
     // Skip a link that was deleted or renamed. Look it up by index, because an unknown name makes the kernel try to
     // load a module of that name (dev_ioctl.c, `dev_load`).
     let lookup = Socket::new(Domain::IPV4, Type::DGRAM, None).map_err(failed)?;
-    if index_to_name(lookup, announcement.index).ok().as_deref() != Some(announcement.link.as_str()) {
+    if index_to_name(&lookup, announcement.index).ok().as_deref() != Some(announcement.link.as_str()) {
         return Ok(None);
     }
+
+    // The container or a chained CNI plugin can change the MAC address at any time.
+    let link = Interface::read(lookup.as_fd(), &announcement.link);
+    let mac = link.map_err(|error| Error::io("read MAC address", &error))?.mac;
 
     if parent.is_some() {
         drop(inside);
     }
     let socket = PacketSocket::open().map_err(failed)?;
     for address in &announcement.addresses {
-        send(&socket, parent.unwrap_or(announcement.index), &packet::announcement(announcement.mac, *address));
+        send(&socket, parent.unwrap_or(announcement.index), &packet::announcement(mac, *address));
     }
     Ok(Some(socket))
 }

@@ -72,6 +72,28 @@ impl Frame<'_> {
     }
 }
 
+impl Interface {
+    /// Describes the interface `name` in the namespace of `socket`, which can be of any type.
+    pub(crate) fn read(socket: BorrowedFd<'_>, name: &str) -> io::Result<Self> {
+        let index = rustix::net::netdevice::name_to_index(socket, name)?;
+        // SAFETY: all zeros is a valid `ifreq`.
+        let mut request: libc::ifreq = unsafe { mem::zeroed() };
+        for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
+            *to = from as libc::c_char;
+        }
+
+        // SAFETY: each request writes only to `request`, and sets the member of the union that is read after it.
+        let (flags, address) = unsafe {
+            socket::check(libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS as _, &raw mut request))?;
+            let flags = request.ifr_ifru.ifru_flags;
+            socket::check(libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFHWADDR as _, &raw mut request))?;
+            (flags, request.ifr_ifru.ifru_hwaddr.sa_data)
+        };
+        let mac = MacAddr(std::array::from_fn(|at| address[at].to_ne_bytes()[0]));
+        Ok(Self { index, mac, is_running: c_int::from(flags) & libc::IFF_RUNNING != 0 })
+    }
+}
+
 impl PacketSocket {
     /// Opens a socket in the calling thread's namespace. It can send, but receives nothing until [`Self::listen`].
     ///
@@ -124,22 +146,7 @@ impl PacketSocket {
     /// # Errors
     /// Fails with ENODEV if the interface does not exist.
     pub fn interface(&self, name: &str) -> io::Result<Interface> {
-        let index = rustix::net::netdevice::name_to_index(self, name)?;
-        // SAFETY: all zeros is a valid `ifreq`.
-        let mut request: libc::ifreq = unsafe { mem::zeroed() };
-        for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
-            *to = from as libc::c_char;
-        }
-
-        // SAFETY: each request writes only to `request`, and sets the member of the union that is read after it.
-        let (flags, address) = unsafe {
-            socket::check(libc::ioctl(self.as_raw_fd(), libc::SIOCGIFFLAGS as _, &raw mut request))?;
-            let flags = request.ifr_ifru.ifru_flags;
-            socket::check(libc::ioctl(self.as_raw_fd(), libc::SIOCGIFHWADDR as _, &raw mut request))?;
-            (flags, request.ifr_ifru.ifru_hwaddr.sa_data)
-        };
-        let mac = MacAddr(std::array::from_fn(|at| address[at].to_ne_bytes()[0]));
-        Ok(Interface { index, mac, is_running: c_int::from(flags) & libc::IFF_RUNNING != 0 })
+        Interface::read(self.as_fd(), name)
     }
 
     /// Prevents any holder of the socket from changing its filter.

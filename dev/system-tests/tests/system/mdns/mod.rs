@@ -6,6 +6,8 @@ mod explain;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use model::MacAddr;
+use packet::Frame;
 use serde_json::Value;
 use testkit::{DnsServer, Host, Machine, until, until_eq};
 
@@ -131,6 +133,29 @@ fn docker_containers_resolve_the_lan_unless_they_are_isolated() {
         std::fs::write(&policy, deny).unwrap();
         bed.trunkline(&format!("policy apply -f {}", policy.path().display())).unwrap();
         until!(web.resolve("printer.local").is_empty() && web.resolve("db.local").contains(&db));
+    });
+}
+
+/// The CNI plugin `tuning` changes the MAC address while the first announcements are still being sent.
+#[test]
+fn replaced_mac_address_is_never_announced() {
+    const NEW: MacAddr = MacAddr([2, 0, 0x5e, 0, 0x53, 1]);
+
+    Testbed::run(Runtime::Cni, |bed| {
+        create_network(bed, "lan", LAN);
+        let wire = bed.router.capture("eth0").unwrap();
+        let (web, address, _) = start(bed, "web", "");
+        let old: MacAddr = web.interface().mac.parse().unwrap();
+        web.ip(&format!("link set eth0 address {NEW}"));
+
+        let is_announcement = |frame: &Frame| frame.source == NEW && frame.to_string().contains("Announcement");
+        until!(wire.count(is_announcement) >= 3);
+        until!(mdns::ask(bed.router, ROUTER, "web") == [address]);
+        assert!(wire.count(|frame| frame.source == NEW && mdns::sender(frame) == Some(address)) > 0);
+
+        let frames = wire.frames();
+        let later = frames.iter().skip_while(|frame| !is_announcement(frame));
+        assert_eq!(later.filter(|frame| frame.source == old && mdns::sender(frame).is_none()).count(), 0);
     });
 }
 
