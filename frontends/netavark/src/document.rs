@@ -20,6 +20,8 @@ pub struct Network {
     pub internal: Option<bool>,
     /// Whether IPv6 is enabled.
     pub ipv6_enabled: Option<bool>,
+    /// Whether DNS is enabled. The stored definition always has `false`, so this matters only to `create`.
+    pub dns_enabled: Option<bool>,
     /// The parent interface, from `--interface-name`.
     pub network_interface: Option<String>,
     /// Driver options.

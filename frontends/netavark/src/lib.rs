@@ -10,6 +10,8 @@
 
 #![forbid(unsafe_code)]
 
+mod ancestry;
+pub mod creation;
 pub mod document;
 mod error;
 pub mod rootless;

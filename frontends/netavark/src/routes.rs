@@ -18,6 +18,23 @@ const DEFAULT_ROUTE_METRIC: u32 = 99;
 /// The metric that netavark gives to a static route without one.
 const STATIC_ROUTE_METRIC: u32 = 100;
 
+/// Checks the routes and the route options of a new network, by Podman's rules and by those of [`add`].
+pub(crate) fn validate(network: &Network) -> Result<(), String> {
+    for route in network.routes.iter().flatten() {
+        let destination = route.destination;
+        if destination != destination.trunc() {
+            return Err(format!("route destination {destination} is not a subnet; hint: use {}", destination.trunc()));
+        }
+        if unbound_target(network, route)?.is_none() && route.gateway.is_none() {
+            return Err(format!("route to {destination} requires a gateway"));
+        }
+    }
+
+    chosen_metric(network)?;
+    is_without_default_route(network)?;
+    Ok(())
+}
+
 /// Sets the routes and the default route's metric in `spec`.
 pub(crate) fn add(spec: &mut EndpointSpec, attachment: &Attachment) -> Result<(), String> {
     let network = &attachment.network;
@@ -76,12 +93,20 @@ fn is_link_local(gateway: IpAddr) -> bool {
 
 /// Returns a default route through the network's gateway for each address family that has one.
 fn default_routes(network: &Network) -> impl Iterator<Item = EndpointRoute> {
-    let subnets = network.subnets.as_deref().unwrap_or_default();
-    let families = [IpNet::V4(Default::default()), IpNet::V6(Default::default())];
-    families
-        .into_iter()
-        .filter(move |family| subnets.iter().any(|subnet| family.contains(&subnet.subnet) && subnet.gateway.is_some()))
-        .map(|destination| EndpointRoute { destination, gateway: None, metric: None, settings: Default::default() })
+    let mut families = Vec::new();
+    for family in [IpNet::V4(Default::default()), IpNet::V6(Default::default())] {
+        let is_leased = family.addr().is_ipv4() && spec::ipam_driver(network) == spec::DHCP;
+        let mut subnets = network.subnets.iter().flatten();
+        if is_leased || subnets.any(|subnet| family.contains(&subnet.subnet) && subnet.gateway.is_some()) {
+            families.push(family);
+        }
+    }
+    families.into_iter().map(|destination| EndpointRoute {
+        destination,
+        gateway: None,
+        metric: None,
+        settings: Default::default(),
+    })
 }
 
 /// Returns the default route's metric: the `metric` option if set, or 99 - N for interface `ethN`.
@@ -89,12 +114,17 @@ fn default_routes(network: &Network) -> impl Iterator<Item = EndpointRoute> {
 /// Podman's drivers use the same metric for all interfaces, which makes the kernel prefer the last one. Distinct
 /// metrics keep that choice even with versions of netavark that set up networks in arbitrary order.
 fn metric(attachment: &Attachment) -> Result<u32, String> {
-    if let Some(text) = attachment.network.options.as_ref().and_then(|options| options.get(METRIC)) {
-        return text.parse().map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"));
+    if let Some(metric) = chosen_metric(&attachment.network)? {
+        return Ok(metric);
     }
 
     let number = attachment.network_options.interface_name.strip_prefix("eth").and_then(|n| n.parse::<u32>().ok());
     Ok(DEFAULT_ROUTE_METRIC - number.filter(|number| *number < DEFAULT_ROUTE_METRIC).unwrap_or(0))
+}
+
+fn chosen_metric(network: &Network) -> Result<Option<u32>, String> {
+    let Some(text) = network.options.as_ref().and_then(|options| options.get(METRIC)) else { return Ok(None) };
+    text.parse().map(Some).map_err(|_| format!("option {METRIC}: {text:?} is not a valid number"))
 }
 
 /// Parses the `no_default_route` option, which Podman's own drivers read with Go's `strconv.ParseBool`.

@@ -58,7 +58,7 @@ pub const NO_IPAM: &str = "none";
 /// Podman's IPAM driver name for addresses leased through DHCP.
 pub const DHCP: &str = "dhcp";
 
-fn ipam_driver(network: &Network) -> &str {
+pub(crate) fn ipam_driver(network: &Network) -> &str {
     network.ipam_options.as_ref().and_then(|options| options.get("driver")).map_or("", String::as_str)
 }
 
@@ -215,16 +215,18 @@ fn definition(
 /// Returns `definition` with the `planned` subnets and a gateway for each, unless the network is internal.
 ///
 /// After `create`, Podman defaults each missing gateway to the first host address (`ValidateSubnet` in
-/// containers/common), so that address must be reserved. [`NO_GATEWAY`] describes the exception.
+/// containers/common), so that address must be reserved. [`NO_GATEWAY`] describes the exception. A subnet that was
+/// learned through DHCP is left out, because a network never leaves a subnet that is in its definition.
 pub fn with_gateways(definition: &NetworkSpec, planned: &[model::Subnet]) -> NetworkSpec {
     let has_named_peers = definition.driver == "overlay" && model::option::names_peers(&definition.options);
     if definition.internal || has_named_peers {
         return definition.clone();
     }
 
+    let defined = planned.iter().filter(|subnet| !subnet.learned);
     NetworkSpec {
-        subnets: planned.iter().map(|s| s.prefix.to_string()).collect(),
-        gateways: planned.iter().filter_map(gateway_or_first_host).map(|gateway| gateway.to_string()).collect(),
+        subnets: defined.clone().map(|s| s.prefix.to_string()).collect(),
+        gateways: defined.filter_map(gateway_or_first_host).map(|gateway| gateway.to_string()).collect(),
         ..definition.clone()
     }
 }
@@ -268,7 +270,12 @@ pub fn subnets(network: &NetworkView) -> Vec<Subnet> {
 
 fn to_podman_subnet(subnet: &model::Subnet) -> Subnet {
     let model::Subnet { prefix, gateway, ranges, .. } = subnet;
-    let gateway = gateway.filter(|gateway| prefix.contains(gateway));
+    let gateway = match *gateway {
+        Some(gateway) if prefix.contains(&gateway) => Some(gateway),
+        // Podman 6 fails if it has no room to invent a gateway. The `gateway` option overrides this placeholder.
+        Some(_) if subnet.is_tiny() => Some(prefix.addr()),
+        _ => None,
+    };
     let lease_range =
         ranges.first().map(|range| LeaseRange { start_ip: Some(range.first()), end_ip: Some(range.last()) });
     Subnet { subnet: *prefix, gateway, lease_range }
@@ -340,40 +347,27 @@ pub fn publishes(network: &Network) -> bool {
 fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
     let mut published = Vec::new();
     for mapping in attachment.port_mappings.iter().flatten() {
-        let invalid = || format!("failed to publish port {}: invalid mapping {:?}", mapping.host_port, mapping);
+        let invalid = |reason: String| format!("failed to publish port {}: {reason}", mapping.host_port);
         let address = match mapping.host_ip.as_str() {
             "" => None,
             text => {
-                let address: IpAddr = text.parse().map_err(|_| invalid())?;
+                let address: IpAddr =
+                    text.parse().map_err(|_| invalid(format!("{text:?} is not a valid IP address")))?;
                 if address.is_unspecified() { None } else { Some(address) }
             }
         };
 
         let protocols = if mapping.protocol.is_empty() { "tcp" } else { &mapping.protocol };
         for protocol in protocols.split(',') {
-            let protocol = protocol.parse().map_err(|()| invalid())?;
+            let protocol = protocol.parse().map_err(|()| invalid(format!("unknown protocol {protocol:?}")))?;
             let host = mapping.host_port;
             let inner = mapping.container_port;
             let count = mapping.range.max(1);
-            let ports = PublishedPorts::new(address, host, inner, count, protocol).ok_or_else(invalid)?;
-            published.push(ports);
+            let ports = PublishedPorts::new(address, host, inner, count, protocol);
+            published.push(ports.ok_or_else(|| invalid("ports must be between 1 and 65535".into()))?);
         }
     }
     Ok(published)
-}
-
-/// Fills the unset IP and MAC addresses in `spec` from `previous`, so that a repeated setup returns the same result.
-pub fn reuse_addresses(spec: &mut EndpointSpec, previous: &EndpointView) {
-    let reused: Vec<IpAddr> = previous
-        .addresses
-        .iter()
-        .map(IpNet::addr)
-        .filter(|address| if address.is_ipv4() { spec.ip.is_none() } else { spec.ip6.is_none() })
-        .collect();
-    spec.add_static_addresses(reused);
-    if spec.mac_address.is_none() {
-        spec.mac_address = previous.mac.map(|mac| mac.to_string());
-    }
 }
 
 /// Returns the DNS settings for Podman to apply.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use api::{Client, ClientError, call};
-use model::request::{ConnectRequest, DisconnectRequest, Target};
+use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use model::view::{EndpointView, NetworkView};
 use model::{DriverKind, NetworkSpec, Owner, Runtime};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::document::{Attachment, Network, Status};
 use crate::rootless::Pause;
 use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_GATEWAY, NO_IPAM, NetworkTarget};
-use crate::{API_VERSION, Error};
+use crate::{API_VERSION, Error, ancestry, creation};
 
 const NOT_FOUND: Option<u16> = Some(404);
 const CONFLICT: Option<u16> = Some(409);
@@ -49,12 +49,14 @@ impl Plugin<'_> {
     /// # Errors
     /// Fails if the network cannot be created, or if it exists with different settings and cannot be updated.
     pub fn create(&self, input: &[u8]) -> Result<Value, Error> {
-        let document: Map<String, Value> = read("create", input)?;
-        let network: Network = read("create", input)?;
+        let mut document: Map<String, Value> = read("create", input)?;
+        let mut network: Network = read("create", input)?;
+        creation::prepare(self.driver, &mut network)?;
+        document.insert("options".into(), json!(network.options));
         let target = self.target(&network)?;
 
         let mut daemon = self.connect()?;
-        let found = match &target {
+        let mut found = match &target {
             NetworkTarget::Defined(definition) => define_network(&mut daemon, definition)?,
             NetworkTarget::Bound { name, internal } => {
                 let found = daemon.send(&call::network(name))?;
@@ -65,6 +67,9 @@ impl Plugin<'_> {
                 found
             }
         };
+
+        // Podman passes its copy back at every start, where a learned subnet would count as the user's choice.
+        found.subnets.retain(|used| !used.subnet.learned);
         Ok(resolved_document(document, &found))
     }
 
@@ -92,6 +97,9 @@ impl Plugin<'_> {
         if internal && !found.internal {
             return Some("remove --internal".into());
         }
+        if creation::disables_dns(network) && found.settings.dns {
+            return Some("remove --disable-dns".into());
+        }
 
         for given in network.subnets.iter().flatten() {
             let prefix = given.subnet.trunc();
@@ -117,11 +125,11 @@ impl Plugin<'_> {
         let target = self.target(&attachment.network)?;
         let request = ConnectRequest {
             target: Target::Path(self.rootless.map_or_else(|| path.to_owned(), |pause| pause.path(path))),
-            endpoint: spec::endpoint(&attachment)?,
+            endpoint: EndpointSpec { is_restart: ancestry::is_cleanup(), ..spec::endpoint(&attachment)? },
             define: target.definition().cloned(),
         };
         let mut daemon = self.connect()?;
-        let endpoint = attach(&mut daemon, target.name(), request)?;
+        let endpoint = attach(&mut daemon, target.name(), &request)?;
 
         let has_ports = attachment.port_mappings.as_ref().is_some_and(|mappings| !mappings.is_empty());
         if has_ports && !spec::publishes(&attachment.network) {
@@ -160,8 +168,13 @@ fn define_network(daemon: &mut Client, definition: &NetworkSpec) -> Result<Netwo
     }
 
     let mut network = daemon.send(&call::network(defined.id.as_str()))?;
+    let Ok(resolved) = definition.resolve() else { return Ok(network) };
+
     // Keep the user's values. A mix of these and the values of a later update would look like a new definition.
-    for given in definition.resolve().map(|resolved| resolved.subnets).unwrap_or_default() {
+    if resolved.learns_ipv4() {
+        network.subnets.retain(|used| used.subnet.is_ipv6());
+    }
+    for given in resolved.subnets {
         if let Some(used) = network.subnets.iter_mut().find(|used| used.subnet.prefix == given.prefix) {
             used.subnet = model::Subnet { gateway: given.gateway.or(used.subnet.gateway), ..given };
         }
@@ -169,33 +182,28 @@ fn define_network(daemon: &mut Client, definition: &NetworkSpec) -> Result<Netwo
     Ok(network)
 }
 
-fn attach(daemon: &mut Client, name: &str, mut request: ConnectRequest) -> Result<EndpointView, Error> {
-    let conflict = match daemon.send(&call::connect(name, &request)) {
+fn attach(daemon: &mut Client, name: &str, request: &ConnectRequest) -> Result<EndpointView, Error> {
+    let conflict = match daemon.send(&call::connect(name, request)) {
         Err(error) if error.status() == CONFLICT => error,
         done => return Ok(done?),
     };
 
     // An interrupted setup may have left an endpoint behind. Replace it, because the same path may now refer to a
-    // different namespace.
+    // different namespace. The container gets its addresses back, as after a restart.
     let Some(owner) = request.endpoint.owner.clone() else { return Err(conflict.into()) };
     let endpoints = daemon.send(&call::network(name)).map(|network| network.endpoints).unwrap_or_default();
-    let Some(previous) = endpoints.into_iter().find(|e| e.owner.as_ref() == Some(&owner)) else {
+    if !endpoints.iter().any(|endpoint| endpoint.owner.as_ref() == Some(&owner)) {
         return Err(conflict.into());
-    };
+    }
 
     detach(daemon, name, owner)?;
-    let requested = request.clone();
-    spec::reuse_addresses(&mut request.endpoint, &previous);
-    match daemon.send(&call::connect(name, &request)) {
-        // Another container may have taken the previous address, so retry with the original request.
-        Err(_) => Ok(daemon.send(&call::connect(name, &requested))?),
-        Ok(endpoint) => Ok(endpoint),
-    }
+    Ok(daemon.send(&call::connect(name, request))?)
 }
 
 /// Detaches an endpoint, succeeding if it does not exist.
 fn detach(daemon: &mut Client, network: &str, owner: Owner) -> Result<(), ClientError> {
-    match daemon.send(&call::disconnect(network, &DisconnectRequest { target: Target::Owner(owner) })) {
+    let request = DisconnectRequest { target: Target::Owner(owner), reload_pid: ancestry::reloading_podman() };
+    match daemon.send(&call::disconnect(network, &request)) {
         Err(error) if error.status() == NOT_FOUND => Ok(()),
         done => done.map(drop),
     }
@@ -223,7 +231,6 @@ fn resolved_document(mut document: Map<String, Value>, network: &NetworkView) ->
 
     let ipam = document.entry("ipam_options").or_insert_with(|| json!({}));
     if let Some(ipam) = ipam.as_object_mut() {
-        // A DHCP network has no subnet until its server has responded.
         let driver = if network.settings.dhcp {
             DHCP
         } else if network.subnets.is_empty() {

@@ -10,6 +10,7 @@ use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use trunkline_netavark::creation;
 use trunkline_netavark::document::{Attachment, Network};
 use trunkline_netavark::spec::{self, NetworkTarget};
 
@@ -206,7 +207,7 @@ fn endpoint(addresses: &[&str], gateways: &[&str], mac: Option<&str>, link_mac: 
 }
 
 #[test]
-fn status_reports_addresses_and_retry_reuses_them() {
+fn status_reports_addresses() {
     let attachment: Attachment = serde_json::from_value(json!({
         "container_id": "c", "network": {"name": "n", "driver": "trunkline-ipvlan", "network_dns_servers": ["9.9.9.9"]},
         "network_options": {"interface_name": "lan0"},
@@ -218,15 +219,40 @@ fn status_reports_addresses_and_retry_reuses_them() {
         json!({"dns_server_ips": ["9.9.9.9"], "interfaces": {"lan0": {"mac_address": "02:00:00:00:00:01",
             "subnets": [{"ipnet": "10.0.0.2/24"}, {"ipnet": "fd00::2/64", "gateway": "fd00::1"}]}}})
     );
-    let mut retry = spec::endpoint(&attachment).unwrap();
-    retry.ip = Some("10.0.0.77".into());
-    spec::reuse_addresses(&mut retry, &dual);
-    assert_eq!(
-        (retry.ip.as_deref(), retry.ip6.as_deref(), retry.mac_address),
-        (Some("10.0.0.77"), Some("fd00::2"), None)
-    );
-    let own = endpoint(&["10.0.0.2/24"], &[], Some("02:00:00:00:00:02"), Some("02:00:00:00:00:02"));
-    let mut retry = spec::endpoint(&attachment).unwrap();
-    spec::reuse_addresses(&mut retry, &own);
-    assert_eq!(retry.mac_address.as_deref(), Some("02:00:00:00:00:02"));
+}
+
+#[test]
+fn learned_subnet_is_not_added_to_the_definition() {
+    let learned = model::Subnet { learned: true, ..model::Subnet::bare("192.168.1.0/24".parse().unwrap()) };
+    let given = model::Subnet::bare("fd00::/64".parse().unwrap());
+    let completed = spec::with_gateways(&NetworkSpec::default(), &[learned, given]);
+    assert_eq!((completed.subnets, completed.gateways), (vec!["fd00::/64".into()], vec!["fd00::1".into()]));
+}
+
+#[test]
+fn disable_dns_is_applied_or_rejected() {
+    let has_dns = |kind: DriverKind, options: Value, labels: Value| {
+        let mut network = network(json!({
+            "name": "n", "driver": spec::file_name(kind), "dns_enabled": false, "options": options, "labels": labels,
+        }));
+        creation::prepare(kind, &mut network).ok()?;
+        Some(spec::network(kind, &network).unwrap().definition().unwrap().resolve().unwrap().settings.dns)
+    };
+    assert_eq!(has_dns(DriverKind::Overlay, Value::Null, Value::Null), Some(false));
+    assert_eq!(has_dns(DriverKind::Macvlan, Value::Null, Value::Null), Some(false));
+    assert_eq!(has_dns(DriverKind::Overlay, json!({"dns": "true"}), Value::Null), None);
+    assert_eq!(has_dns(DriverKind::Macvlan, json!({"mdns": "true"}), Value::Null), None);
+    assert_eq!(has_dns(DriverKind::Overlay, Value::Null, json!({"com.docker.compose.network": "app"})), Some(true));
+}
+
+#[test]
+fn invalid_host_address_is_named() {
+    let attachment: Attachment = serde_json::from_value(json!({
+        "container_id": "c", "network": {"name": "n", "driver": "trunkline-overlay"},
+        "network_options": {"interface_name": "eth0"},
+        "port_mappings": [{"container_port": 80, "host_ip": "abcd", "host_port": 8080}],
+    }))
+    .unwrap();
+    let error = spec::endpoint(&attachment).unwrap_err().to_string();
+    assert!(error.ends_with(r#"port 8080: "abcd" is not a valid IP address"#), "{error}");
 }

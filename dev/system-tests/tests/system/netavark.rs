@@ -250,6 +250,8 @@ fn create_binds_to_existing_network() {
     create(json!({"subnets": [{"subnet": "10.0.0.0/8"}]}), "remove --subnet 10.0.0.0/8");
     create(json!({"network_interface": "eth1"}), "remove option parent");
     create(json!({"internal": true}), "remove --internal");
+    fixture.trunkline("network update -o dns=true lan");
+    create(json!({"dns_enabled": false}), "remove --disable-dns");
     let mut overlay = bound(json!({}));
     overlay["driver"] = json!("trunkline-overlay");
     fixture.assert_fails("trunkline-overlay", &["create"], &overlay, "-d trunkline-macvlan");
@@ -267,7 +269,7 @@ fn setup_installs_and_teardown_removes_static_routes() {
     let routes = json!([
         {"destination": "10.6.0.0/16", "route_type": "blackhole"},
         {"destination": "10.7.0.0/16", "gateway": "10.91.0.1"},
-        {"destination": "10.8.0.0/16"},
+        {"destination": "10.8.0.0/16", "gateway": "192.168.1.1"},
         {"destination": "10.9.0.0/16", "gateway": "192.168.1.9", "metric": 50},
     ]);
     let created = fixture.create(&network("mcv", json!({"routes": routes})));
@@ -387,13 +389,24 @@ fn plugin_rejects_invalid_input() {
     let ranged = json!({"subnets": [{"subnet": "10.0.0.0/24", "lease_range": {"start_ip": "10.0.0.10",
         "end_ip": "10.0.1.20"}}]});
     assert_fails(network("n", ranged), "10.0.0.10 to 10.0.1.20 is not a valid IP range in 10.0.0.0/24");
+    // Podman would reject some of these itself, but only after the plugin had created the network.
+    assert_fails(network("n", json!({"network_dns_servers": ["9.9.9.9"]})), "--dns");
+    assert_fails(network("n", json!({"routes": [{"destination": "10.8.0.0/16"}]})), "requires a gateway");
+    assert_fails(network("n", json!({"routes": [{"destination": "10.8.0.5/16", "gateway": "10.0.0.1"}]})), "10.8.0.5");
+    assert_fails(network("n", json!({"options": {"parent": "eth0", "metric": "low"}})), "\"low\"");
+    assert_fails(network("n", json!({"options": {"parent": "eth0", "no_default_route": "maybe"}})), "\"maybe\"");
+    assert_fails(network("n", json!({"subnets": [{"subnet": "10.6.0.7/32"}]})), "no room for a gateway");
+    assert_eq!(fixture.trunkline("network ls -q"), "");
+    let options = json!({"parent": "eth0", "gateway": "10.6.0.1", "onlink": "true"});
+    let tiny = fixture.create(&network("tiny", json!({"subnets": [{"subnet": "10.6.0.7/32"}], "options": options})));
+    assert_eq!((&tiny["subnets"][0]["gateway"], &tiny["options"]), (&json!("10.6.0.7"), &options));
+
     let created = fixture.create(&network("mcv", json!({})));
     let container = Host::new("container").unwrap();
     let path = container.path().display().to_string();
     let setup = |overrides: Value, part: &str| {
         fixture.assert_fails("trunkline-macvlan", &["setup", &path], &attachment("c", &created, overrides), part)
     };
-    setup(json!({"static_ips": ["192.168.1.5", "192.168.1.5"]}), "192.168.1.5 is requested twice");
     setup(json!({"static_ips": ["10.9.9.9"]}), "10.9.9.9");
     setup(json!({"options": {"vrf": "red"}}), "option \"vrf\"");
     setup(json!({"static_mac": "01:00:00:00:00:00"}), "01:00:00:00:00:00");

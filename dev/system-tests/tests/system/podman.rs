@@ -155,6 +155,8 @@ fn macvlan_containers_reach_lan_and_release_addresses() {
         (&observed["IPAddress"], &observed["MacAddress"]),
         (&json!("192.168.1.77"), &json!("02:11:22:33:44:55"))
     );
+    // A reload passes the static address twice.
+    fixture.ok("network reload a b");
     assert!(fixture.ok("exec b ip link show lan0").contains("02:11:22:33:44:55"));
     fixture.ping("a", "192.168.1.77");
     fixture.ping("b", "192.168.1.2");
@@ -204,8 +206,12 @@ fn dhcp_network_leases_and_keeps_address() {
     let (_switch, host, router) = lan();
     let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,1h", &[]).unwrap();
     let fixture = PodmanFixture::start(&host, &[]);
+    // Neither an earlier definition nor the server's offer may tie the network to a subnet.
+    fixture.ok(&format!("{} --ipam-driver dhcp", MCV.replace("mcv", "leased")));
+    fixture.ok("network rm leased");
     fixture.ok("network create -d trunkline-macvlan -o parent=eth0 leased");
-    assert_eq!(fixture.json("network inspect leased")[0]["ipam_options"], json!({"driver": "dhcp"}));
+    let stored = fixture.json("network inspect leased")[0].clone();
+    assert_eq!((&stored["ipam_options"], &stored["subnets"]), (&json!({"driver": "dhcp"}), &Value::Null));
     fixture.run("a", "--network leased");
     fixture.ping("a", "192.168.1.1");
     let known = fixture.network_of("a", "leased");
@@ -222,7 +228,15 @@ fn dhcp_network_leases_and_keeps_address() {
     assert!(server.leases().contains(" a "), "{}", server.leases());
     fixture.run("a", "--network leased");
     assert_eq!(fixture.network_of("a", "leased")["IPAddress"], known["IPAddress"]);
-    fixture.ok("rm -f -t 0 a b");
+
+    // The network follows a new router in another subnet.
+    drop(server);
+    router.run("ip", ["address", "flush", "eth0"]).unwrap();
+    router.add_address("eth0", "192.168.178.1/24").unwrap();
+    let _server = DhcpServer::dnsmasq(&router, "192.168.178.100,192.168.178.110,1h", &[]).unwrap();
+    fixture.run("c", "--network leased");
+    assert_eq!(fixture.network_of("c", "leased")["Gateway"], "192.168.178.1");
+    fixture.ok("rm -f -t 0 a b c");
 }
 
 /// Containers must use Trunkline's DNS server without a `--dns` flag.

@@ -185,6 +185,18 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
         };
     }
 
+    // Podman does not report removals, so the subnet of its earlier definition would otherwise outlive it.
+    let has_chosen_ipv4 = network.subnets.iter().any(|subnet| !subnet.is_ipv6() && !subnet.learned);
+    let is_own_podman_network = is_owned && runtime == Some(Runtime::Podman);
+    if is_own_podman_network
+        && has_chosen_ipv4
+        && resolved.learns_ipv4()
+        && history::is_author(&network.history, cx.records.origin())
+        && is_idle(cx, &network)
+    {
+        return Ok(Action::Replace(network, Box::new(spec.clone())));
+    }
+
     let mut definition = Definition::new(&resolved.subnets, &spec.labels, &spec.options);
     if is_owned {
         return Ok(match history::age(&network, &definition, cx.records.origin()) {
