@@ -142,6 +142,8 @@ pub struct Arguments {
     pub job_group: Option<String>,
     /// The Nomad namespace from the `NOMAD_NAMESPACE` key.
     pub job_namespace: Option<String>,
+    /// The hostname from the `NERDCTL_CNI_DHCP_HOSTNAME` key, which is the only name that nerdctl passes.
+    pub hostname: Option<String>,
 }
 
 impl Arguments {
@@ -172,6 +174,7 @@ impl Arguments {
                     return Err(Error::Environment("CNI_ARGS contains NOMAD_NAMESPACE twice".into()));
                 }
                 "NOMAD_NAMESPACE" => arguments.job_namespace = Some(value.trim().to_owned()),
+                "NERDCTL_CNI_DHCP_HOSTNAME" => arguments.hostname = non_blank(value),
                 // As in `LoadArgs` of the CNI library, which the reference plugins use.
                 "IgnoreUnknown" => ignores_unknown = value == "1" || value.eq_ignore_ascii_case("true"),
                 _ => {

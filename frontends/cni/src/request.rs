@@ -79,18 +79,25 @@ pub fn endpoint_spec(
     Ok(spec)
 }
 
-/// Describes the Kubernetes pod or the Nomad allocation. A pod name takes precedence, because a job can set one.
+/// Describes the Kubernetes pod, the Nomad allocation or nerdctl's container. A pod name takes precedence, because a
+/// job can set one.
 fn container(id: &str, arguments: &Arguments) -> Container {
     let field = |value: &Option<String>| value.as_deref().and_then(Container::sanitized_field);
     let pod_namespace = if is_podman(arguments) { None } else { field(&arguments.pod_namespace) };
     // A job can set the pod namespace too, but must not be able to pose as a member of another namespace.
     let namespace = field(&arguments.job_namespace).or(pod_namespace);
 
-    let (name, group) = match &arguments.pod {
-        Some(pod) => (Container::field(pod), None),
-        None => (field(&arguments.job), field(&arguments.job_group)),
-    };
-    Container { id: Container::field(id), name, namespace, group, ..Container::default() }
+    let mut container = Container { id: Container::field(id), namespace, ..Container::default() };
+    if let Some(pod) = &arguments.pod {
+        container.name = Container::field(pod);
+    } else if arguments.job.is_some() {
+        container.name = field(&arguments.job);
+        container.group = field(&arguments.job_group);
+    } else {
+        container.name = field(&arguments.hostname);
+        container.hostname = field(&arguments.hostname);
+    }
+    container
 }
 
 /// Podman has no namespaces, and passes the container's name in place of one.
@@ -354,12 +361,14 @@ mod tests {
     }
 
     #[test]
-    fn container_is_named_after_pod_or_nomad_job() {
+    fn container_is_named_after_pod_job_or_hostname() {
         let nomad = "NOMAD_JOB_ID=backup/periodic-17;NOMAD_GROUP_NAME=main;NOMAD_NAMESPACE=prod";
         for (arguments, expected) in [
             ("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0".to_owned(), [Some("shop"), Some("web-0"), None]),
             ("K8S_POD_NAMESPACE=db;K8S_POD_NAME=db;K8S_POD_UID=1".to_owned(), [Some("db"), Some("db"), None]),
             ("K8S_POD_NAMESPACE=db;K8S_POD_NAME=db".to_owned(), [None, Some("db"), None]),
+            ("NERDCTL_CNI_DHCP_HOSTNAME=web".to_owned(), [None, Some("web"), None]),
+            (format!("{nomad};NERDCTL_CNI_DHCP_HOSTNAME=db"), [Some("prod"), Some("backup-periodic-17"), Some("main")]),
             (nomad.to_owned(), [Some("prod"), Some("backup-periodic-17"), Some("main")]),
             (format!("{nomad};K8S_POD_NAME=db"), [Some("prod"), Some("db"), None]),
             (format!("{nomad};K8S_POD_NAME=db;K8S_POD_NAMESPACE=bank"), [Some("prod"), Some("db"), None]),
