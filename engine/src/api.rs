@@ -9,7 +9,9 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use kernel::{Kernel, Netns};
 use model::dns::{DnsListener, DockerContainer};
-use model::request::{CheckRequest, CollectRequest, ConnectRequest, ExitReport, SandboxRequest, Target};
+use model::request::{
+    CheckRequest, CollectRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest, Target,
+};
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     Collected, DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
@@ -333,7 +335,7 @@ impl Engine {
     ///
     /// See [`Engine::disconnect_for`].
     pub fn disconnect(&self, network: &str, target: &Target) -> Result<EndpointView, Error> {
-        self.disconnect_for(Caller::ROOT, network, target)
+        self.disconnect_for(Caller::ROOT, network, &target.clone().into())
     }
 
     /// Detaches a namespace from a network on behalf of `caller`.
@@ -342,8 +344,13 @@ impl Engine {
     ///
     /// Fails if the endpoint does not exist, the caller lacks permission, or the interface cannot be removed. In the
     /// last case, the next audit retries the removal.
-    pub fn disconnect_for(&self, caller: Caller, network: &str, target: &Target) -> Result<EndpointView, Error> {
-        detach::disconnect_for(&self.cx, &self.managers, caller, network, target)
+    pub fn disconnect_for(
+        &self,
+        caller: Caller,
+        network: &str,
+        request: &DisconnectRequest,
+    ) -> Result<EndpointView, Error> {
+        detach::disconnect_for(&self.cx, &self.managers, caller, network, request)
     }
 
     /// Registers a running process as a named sandbox and attaches it to the requested networks.

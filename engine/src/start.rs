@@ -22,6 +22,7 @@ use crate::context::readings::Readings;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Threads;
 use crate::context::{Context, this_host};
+use crate::findings::restarts::RestartLog;
 use crate::integrity::{scan, write_guard};
 use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
@@ -144,6 +145,7 @@ pub(crate) fn wire(
         filters: PortFilters::new(Arc::clone(&kernel)),
         readings: Readings::default(),
         repairs,
+        restarts: RestartLog::default(),
         postponed_repairs: Mutex::default(),
         kernel,
         store,

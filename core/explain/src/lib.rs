@@ -73,6 +73,7 @@ mod verdict;
 mod web;
 
 pub use cause::Cause;
+pub use containers::is_container_failing;
 pub use inventory::Inventory;
 pub use investigate::explain;
 pub use model::Family;

@@ -2,11 +2,14 @@
 
 use std::net::SocketAddr;
 
+use model::Runtime;
 use model::web::WebPort;
 
 use crate::browser::{Reception, Visit};
 use crate::context::RequestContext;
+use crate::diagnose::published::PODMAN_RELOAD;
 use crate::inventory::{PathEnd, Site};
+use crate::observation::Space;
 use crate::path::Path;
 use crate::query::WebResponse;
 use crate::url::Url;
@@ -95,9 +98,22 @@ fn failure(cx: &RequestContext<'_>, end: &PathEnd<'_>, url: &Url, response: &Web
         WebResponse::Silent => {
             let restart = containers::details(cx, end).map(|found| found.run(cx, "restart"));
             let fix = restart.map(|restart| format!("If this persists, the program hangs. {restart}"));
+            let fix = podman_reload(cx, end).or(fix);
             Step { status: Status::Unknown, fix, ..with_cause(Cause::NoReply) }
         }
     }
+}
+
+/// Returns the fix for a silent port of a host whose Podman could not be asked whether it has reserved that port.
+fn podman_reload(cx: &RequestContext<'_>, end: &PathEnd<'_>) -> Option<String> {
+    let is_podman_unknown = cx.unknown_runtime()?.silence.runtime() == Runtime::Podman;
+    let exposed = end.endpoint().and_then(|endpoint| endpoint.exposed.as_ref());
+    let may_be_podmans =
+        |site: &&Site| site.space == Space::Host || exposed.is_some_and(|it| it.runtime == Some(Runtime::Podman));
+    let site = end.site.as_ref().filter(may_be_podmans)?;
+    let reload = cx.run_in(site, "", PODMAN_RELOAD);
+    is_podman_unknown
+        .then(|| format!("If Podman publishes this port, a firewall reload may have deleted its rules. {reload}"))
 }
 
 fn error_status(url: &Url, status: u16, step: Step) -> Step {

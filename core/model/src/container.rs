@@ -38,6 +38,14 @@ pub struct Container {
 }
 
 impl Container {
+    /// Returns the advice to run `command` in the container's runtime. Root's Podman knows no rootless containers.
+    pub fn instruction(&self, command: &str) -> String {
+        match &self.namespace {
+            Some(user) if self.rootless => format!("as user {user}, run `{command}`"),
+            _ => format!("run `{command}`"),
+        }
+    }
+
     /// Returns the first 12 characters of its ID, as runtimes show it.
     pub fn short_id(&self) -> Option<&str> {
         self.id.as_ref()?.as_str().get(..12)

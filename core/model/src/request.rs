@@ -37,6 +37,9 @@ pub struct EndpointSpec {
     pub ifname: Option<String>,
     /// Container that owns the endpoint.
     pub owner: Option<Owner>,
+    /// Whether Podman is restarting the container because it has exited, as its restart policy demands.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart: bool,
     /// Routes through the interface. Defaults to the network's routes.
     #[serde(deserialize_with = "deserialize_routes")]
     pub routes: Option<Vec<EndpointRoute>>,
@@ -163,6 +166,16 @@ pub struct CollectRequest {
 pub struct DisconnectRequest {
     /// Namespace to detach. `sandbox` also accepts an endpoint name or ID.
     pub target: Target,
+    /// ID of the `podman network reload` process that is about to attach the container again. If that process ends
+    /// without having done so, `check` reports the container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reload_pid: Option<u32>,
+}
+
+impl From<Target> for DisconnectRequest {
+    fn from(target: Target) -> Self {
+        Self { target, reload_pid: None }
+    }
 }
 
 /// A request to change the endpoints of a container on this host.

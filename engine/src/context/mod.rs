@@ -28,6 +28,7 @@ use crate::context::readings::Readings;
 use crate::context::this_host::ThisHost;
 use crate::context::threads::Threads;
 use crate::findings::repairs::RepairLog;
+use crate::findings::restarts::RestartLog;
 use crate::nftables::Nftables;
 use crate::port_filter::PortFilters;
 use crate::records::Records;
@@ -57,6 +58,7 @@ pub(crate) struct Context {
     pub(crate) locks: Arc<Locks>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) repairs: Arc<RepairLog>,
+    pub(crate) restarts: RestartLog,
     /// The endpoints that were locked when they had to be reconciled. The `watch` thread tries them again.
     pub(crate) postponed_repairs: Mutex<BTreeSet<EndpointId>>,
     pub(crate) intents: Intents,

@@ -2,7 +2,7 @@
 
 use kernel::Netns;
 use ledger::{Holder, Input, Keep, Slot, Tenancy};
-use model::request::Target;
+use model::request::{DisconnectRequest, Target};
 use model::view::EndpointView;
 use model::{Endpoint, EndpointId, Network, Stage};
 
@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
 use crate::endpoints::permission::Caller;
-use crate::endpoints::{orphans, permission, target, teardown};
+use crate::endpoints::{orphans, permission, reloads, target, teardown};
 use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
 use crate::records::intent::Intent;
@@ -61,13 +61,21 @@ pub(crate) fn disconnect_for(
     managers: &Managers,
     caller: Caller,
     network: &str,
-    target: &Target,
+    request: &DisconnectRequest,
 ) -> Result<EndpointView, Error> {
-    let id = target::find_endpoint(cx, network, target)?;
+    // After a failed reload, the container has no endpoint to find.
+    if let (Target::Owner(owner), None) = (&request.target, request.reload_pid) {
+        reloads::end(cx, owner);
+    }
+
+    let id = target::find_endpoint(cx, network, &request.target)?;
     let _guard = cx.locks.endpoint(&id);
-    let attachment = cx.registry.lock().endpoints.get(&id).map(|endpoint| endpoint.attachment.clone());
-    if let Some(attachment) = &attachment {
-        permission::authorize_target(cx, caller, attachment)?;
+    let endpoint = cx.registry.lock().endpoints.get(&id).cloned();
+    if let Some(endpoint) = &endpoint {
+        permission::authorize_target(cx, caller, &endpoint.attachment)?;
+        if let Some(pid) = request.reload_pid {
+            reloads::begin(cx, endpoint, pid);
+        }
     }
 
     let view = objects::endpoint_view(cx, managers, &id)?;

@@ -31,7 +31,7 @@ pub(crate) fn record_evicted(cx: &Context, id: &EndpointId) -> Result<(), Error>
 }
 
 /// Returns the name of the endpoint's network if its container is still running and has not been connected again.
-fn lost_network(cx: &Context, evicted: &Endpoint) -> Option<Name> {
+pub(super) fn lost_network(cx: &Context, evicted: &Endpoint) -> Option<Name> {
     let Netns::Sandbox(sandbox) = namespaces::netns_of(&evicted.attachment) else { return None };
     if matches!(cx.kernel.sandbox_exists(&sandbox), Ok(false)) {
         return None;

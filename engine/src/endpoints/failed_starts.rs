@@ -6,13 +6,14 @@
 //! The records are files in the runtime directory, so they survive a restart of the daemon and need no disk space.
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use std::{fs, io};
 
 use model::view::Finding;
 use model::{Container, FindingCode, Name, Runtime, Subject, split_hint};
 use serde::{Deserialize, Serialize};
 
-use crate::networks::podman::LastRun;
+use crate::networks::podman::{self, LastRun};
 use crate::schema;
 
 /// The failed starts of one runtime's containers on this host.
@@ -45,9 +46,9 @@ impl FailedStarts {
     }
 
     /// Records a failed attach of a Podman container to `namespace`, if it was a start that was not the first.
-    pub(crate) fn insert_for_podman(&self, container: &Container, namespace: &Path, error: &str) {
+    pub(crate) fn insert_for_podman(&self, container: &Container, namespace: &Path, began: SystemTime, error: &str) {
         let Some(id) = &container.id else { return };
-        let Some(last_run) = LastRun::before(id, namespace) else { return };
+        let Some(last_run) = LastRun::before(id, namespace, began) else { return };
         let is_disconnected = false;
         self.write(container, error, is_disconnected, Some(last_run));
     }
@@ -75,13 +76,14 @@ impl FailedStarts {
     }
 
     fn finding(&self, record: FailedStart) -> Finding {
-        let FailedStart { name, cause, is_disconnected, .. } = record;
+        let FailedStart { id, name, cause, is_disconnected, .. } = record;
         let runtime = self.runtime;
         let product = self.runtime.product_name();
         let action = if is_disconnected {
             format!("recreate the container, which {product} has disconnected from its network")
         } else {
-            format!("run `{runtime} start {name}`")
+            let container = Container { id: Some(id), ..Container::default() };
+            podman::runtime_instruction(runtime, "start", &container, name.as_str())
         };
 
         let message = format!(

@@ -6,7 +6,8 @@
 //! changes to the record go through [`crate::persist`]. [`sysctls`] records the container's own IPv6 settings.
 //!
 //! A [`detach`], a failed attach and crash recovery all end in [`teardown`], which is safe to retry. [`failed_starts`]
-//! remembers the containers that stayed stopped, and [`orphans`] tracks the interfaces that have lost their records.
+//! remembers the containers that stayed stopped, and [`reloads`] those that Podman has left without their interface.
+//! [`orphans`] tracks the interfaces that have lost their records.
 //!
 //! [`target`] finds what a request refers to, and [`permission`] and [`rootless`] limit what users other than root can
 //! do. [`run_sandboxes`] keeps the processes of `trunkline run`. Docker's additional steps are in [`crate::docker`].
@@ -21,6 +22,7 @@ pub(crate) mod failed_starts;
 pub(crate) mod orphans;
 pub(crate) mod permission;
 pub(crate) mod readiness;
+pub(crate) mod reloads;
 pub(crate) mod rootless;
 pub(crate) mod run_sandboxes;
 pub(crate) mod sysctls;

@@ -1,7 +1,8 @@
-//! Builds the findings and hints that several modules report. [`repairs`] remembers a problem that an audit could not
-//! see afterward.
+//! Builds the findings and hints that several modules report. [`repairs`] and [`restarts`] remember problems that an
+//! audit could not see afterward.
 
 pub(crate) mod repairs;
+pub(crate) mod restarts;
 
 use model::view::Finding;
 use model::{Endpoint, ExposedTarget, FindingCode, LinkName, Network, Problem, Subject};

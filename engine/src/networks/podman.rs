@@ -4,22 +4,22 @@
 //! exists, a stopped container may still need the network.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
-use model::{ErrorCode, Ipv6Sysctl, Ipv6Sysctls, LinkName, Name};
+use model::{Container, ErrorCode, Ipv6Sysctl, Ipv6Sysctls, LinkName, Name, Runtime};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
+use crate::interfaces::podman_files::{self, NETWORK_CONFIG_DIR, read_json};
 
-/// Podman's default `network_config_dir`; see containers.conf(5).
-const NETWORK_CONFIG_DIR: &str = "/etc/containers/networks";
 const STORAGE_CONFIG: &str = "/etc/containers/storage.conf";
 const DEFAULT_STORAGE_ROOT: &str = "/var/lib/containers/storage";
-/// The size of the largest file that is read. Definitions have about 500 bytes.
-const MAX_FILE_BYTES: u64 = 1 << 20;
+/// The time in which Podman attaches a container with a user namespace, after it has written the configuration.
+const CREATION_TIME: Duration = Duration::from_secs(10);
+/// The programs that hold a pod's namespaces.
+const INFRA_PROGRAMS: [&str; 2] = ["/catatonit", "/pause"];
 
 /// The fields of a Podman network file that identify the corresponding Trunkline network.
 #[derive(Deserialize)]
@@ -41,11 +41,7 @@ pub(crate) fn networks() -> Result<BTreeMap<String, String>, Error> {
 
 fn networks_in(directory: &Path) -> io::Result<BTreeMap<String, String>> {
     let mut networks = BTreeMap::new();
-    let Some(entries) = unless_missing(fs::read_dir(directory))? else { return Ok(networks) };
-    for entry in entries {
-        let path = entry?.path();
-        let contents = unless_missing(read_json(&path))?;
-        let Some(text) = contents.flatten() else { continue };
+    for text in podman_files::read_all(directory)? {
         let Ok(Definition { name, driver, options }) = serde_json::from_slice(&text) else { continue };
         if !driver.starts_with("trunkline-") {
             continue;
@@ -56,29 +52,6 @@ fn networks_in(directory: &Path) -> io::Result<BTreeMap<String, String>> {
         networks.insert(joined.unwrap_or_else(|| name.clone()), name);
     }
     Ok(networks)
-}
-
-/// Reads a regular `*.json` file. Opening a FIFO would block, and a device might never end.
-fn read_json(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    if path.extension().is_none_or(|extension| extension != "json") {
-        return Ok(None);
-    }
-
-    let metadata = path.metadata()?;
-    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
-        return Ok(None);
-    }
-    fs::read(path).map(Some)
-}
-
-/// Returns `None` if the file does not exist.
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
-        // Without root, the engine cannot serve Podman's networks either.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// A container's OCI configuration, which Podman writes whenever the container starts, after attaching it, and deletes
@@ -93,18 +66,19 @@ pub(crate) struct LastRun {
 
 impl LastRun {
     /// Finds the run of container `id` that preceded the one in `namespace`. Returns `None` if it has never run, or if
-    /// it is already running in `namespace`.
-    pub(crate) fn before(id: &Name, namespace: &Path) -> Option<Self> {
+    /// it was already running in `namespace` when the attach `began`.
+    pub(crate) fn before(id: &Name, namespace: &Path, began: SystemTime) -> Option<Self> {
         let path = oci_config(id)?;
-        let Ok(Some(bytes)) = read_json(&path) else { return None };
-        let config = String::from_utf8(bytes).ok()?;
-        let metadata = path.metadata().ok()?;
-        let modified = metadata.modified().ok()?;
-        let namespace_path = namespace.to_str()?;
-        if config.contains(namespace_path) {
-            return None;
-        }
-        Some(Self { path, modified, failed_namespace: namespace.into() })
+        let config = parse_config(&path)?;
+        let modified = path.metadata().ok()?.modified().ok()?;
+
+        let network = config["linux"]["namespaces"].as_array()?.iter().find(|entry| entry["type"] == "network")?;
+        let is_running = match network["path"].as_str() {
+            Some(configured) => Path::new(configured) == namespace,
+            // With `--userns`, Podman writes the configuration first, and the OCI runtime creates the namespace.
+            None => modified + CREATION_TIME < began,
+        };
+        (!is_running).then(|| Self { path, modified, failed_namespace: namespace.into() })
     }
 
     /// Returns whether the container still exists, is stopped and has not started since.
@@ -116,16 +90,14 @@ impl LastRun {
 
 /// Returns whether root's Podman container `id` has `CAP_NET_ADMIN`, or `None` if Podman has yet to start it.
 pub fn podman_has_net_admin(id: &Name) -> Option<bool> {
-    let bytes = read_json(&oci_config(id)?).ok()??;
-    let config: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+    let config = parse_config(&oci_config(id)?)?;
     let bounding = config["process"]["capabilities"]["bounding"].as_array();
     Some(bounding.is_some_and(|capabilities| capabilities.iter().any(|name| name == "CAP_NET_ADMIN")))
 }
 
 /// Returns the IPv6 sysctls that root's Podman container `id` has configured for its interface `link`, if it has run.
 pub(crate) fn link_sysctls(id: &Name, link: &LinkName) -> Option<Ipv6Sysctls> {
-    let bytes = read_json(&oci_config(id)?).ok()??;
-    let config: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+    let config = parse_config(&oci_config(id)?)?;
 
     let mut sysctls = Ipv6Sysctls::new();
     for sysctl in Ipv6Sysctl::ALL {
@@ -135,6 +107,25 @@ pub(crate) fn link_sysctls(id: &Name, link: &LinkName) -> Option<Ipv6Sysctls> {
         }
     }
     Some(sysctls)
+}
+
+/// Returns the advice to apply a command of `runtime`, such as `logs`, to a container on this host. `fallback` is used
+/// if the container has no name.
+pub fn runtime_instruction(runtime: Runtime, verb: &str, container: &Container, fallback: &str) -> String {
+    let name = container.name.as_ref().map_or(fallback, Name::as_str);
+    // Podman gives plugins the name of a pod in place of that of its infra container.
+    let is_pod = runtime == Runtime::Podman && !container.rootless && container.id.as_ref().is_some_and(is_infra);
+    let object = if is_pod { " pod" } else { "" };
+    container.instruction(&format!("{runtime}{object} {verb} {name}"))
+}
+
+fn is_infra(id: &Name) -> bool {
+    let Some(config) = oci_config(id).and_then(|path| parse_config(&path)) else { return false };
+    INFRA_PROGRAMS.iter().any(|program| config["process"]["args"][0] == *program)
+}
+
+fn parse_config(path: &Path) -> Option<serde_json::Value> {
+    serde_json::from_slice(&read_json(path).ok()??).ok()
 }
 
 fn oci_config(id: &Name) -> Option<PathBuf> {

@@ -8,7 +8,7 @@ use crate::addresses::{kept, obsolete};
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::docker::{binding, dhcp_ipam, handoff_link, pending_pools, remove_network, session};
-use crate::endpoints::{detach, evicted, orphans, run_sandboxes};
+use crate::endpoints::{detach, evicted, orphans, reloads, run_sandboxes};
 use crate::integrity::cleanup;
 use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
@@ -55,6 +55,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
         dhcp_ipam::sweep_advances(cx, managers);
         managers.dhcp.release_ended(cx);
         evicted::sweep(cx)?;
+        reloads::sweep(cx);
         remove_network::finish_removals(cx, managers);
     }
 

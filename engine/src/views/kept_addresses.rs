@@ -21,7 +21,7 @@ pub(super) fn kept_addresses(registry: &Registry, network: &Network) -> Vec<Kept
             State::Releasing => (KeptFor::Releasing, None),
             State::Attached | State::Remembered => continue,
         };
-        all.push(KeptAddress { address: slot.place.address, reason, name: owner.and_then(name_of), host: None });
+        all.push(kept_for(slot.place.address, reason, owner));
     }
     if registry.hosts.values().all(|host| host.missing_since.is_none()) {
         return all;
@@ -37,7 +37,7 @@ pub(super) fn kept_addresses(registry: &Registry, network: &Network) -> Vec<Kept
             }
             let history = registry.ledger().history(&schema::claim_key(network, address));
             let Some(last) = history.and_then(|slot| slot.tenancies().last()) else { continue };
-            all.push(KeptAddress { address, reason: KeptFor::Stopped, name: name_of(last), host: Some(host.clone()) });
+            all.push(KeptAddress { host: Some(host.clone()), ..kept_for(address, KeptFor::Stopped, Some(last)) });
         }
     }
     all
@@ -52,13 +52,15 @@ pub(super) fn remembered_addresses(registry: &Registry, network: &Network) -> Ve
             let is_awaited = tenancy.rank() == Rank::Removed && !tenancy.is_hint() && slot.owner() == Some(tenancy);
             let is_unused = network.subnet_of(address).is_some() && !registry.addresses.has_claim(network, address);
             if slot.state() == State::Remembered && is_awaited && is_unused {
-                all.push(KeptAddress { address, reason: KeptFor::Removed, name: name_of(tenancy), host: None });
+                all.push(kept_for(address, KeptFor::Removed, Some(tenancy)));
             }
         }
     }
     all
 }
 
-fn name_of(tenancy: &Tenancy) -> Option<String> {
-    tenancy.assignment.holder.container.name.as_ref().map(ToString::to_string)
+fn kept_for(address: IpAddr, reason: KeptFor, tenancy: Option<&Tenancy>) -> KeptAddress {
+    let holder = tenancy.map(|tenancy| &tenancy.assignment.holder);
+    let name = holder.and_then(|holder| holder.container.name.as_ref()).map(ToString::to_string);
+    KeptAddress { address, reason, name, runtime: holder.and_then(|holder| holder.runtime), host: None }
 }

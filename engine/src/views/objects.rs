@@ -281,6 +281,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         owner: endpoint.owner.clone(),
         exposed: endpoint.exposed.clone(),
         web_port: plan::ports::web_port(network, endpoint),
+        has_web_port_option: endpoint.options.web_port.is_some(),
         gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),
         name_servers: plan::dns::servers(network),

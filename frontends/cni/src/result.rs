@@ -294,6 +294,7 @@ pub(crate) mod tests {
             lan_only_mapping: None,
             private_ports: Vec::new(),
             not_ready: false,
+            has_web_port_option: false,
             container: model::Container::default(),
             network_id: NetworkId::from_entropy([2; 32]),
             network: "n".into(),

@@ -73,6 +73,7 @@ const USERS: &[(Need, &[&str])] = &[
             "demo::tour_",
             "differential::",
             "dns::docker::",
+            "dns::podman::",
             "docker::",
             "docker_calls::recording::docker_",
             "docker_overlay::",
@@ -116,6 +117,8 @@ const USERS: &[(Need, &[&str])] = &[
     (
         Need::UserNamespaces,
         &[
+            "explain::podman::rootless_",
+            "dns::podman::rootless_",
             "matrix::rootless_",
             "package::rootless_",
             "promises::",

@@ -5,8 +5,9 @@ pub(crate) mod unknown;
 
 use std::net::IpAddr;
 
+use model::view::Finding;
 use model::web::Scheme;
-use model::{HostId, PortProtocol, Runtime};
+use model::{FindingCode, HostId, PortProtocol, Runtime, Subject};
 
 use crate::context::RequestContext;
 use crate::diagnose::Leg;
@@ -97,10 +98,20 @@ pub(crate) fn details(cx: &RequestContext<'_>, end: &PathEnd<'_>) -> Option<Foun
 
 /// Reports that `end` has stopped or restarted since it was found, as a container in a crash loop does.
 pub(crate) fn gone(cx: &RequestContext<'_>, end: &PathEnd<'_>, symptom: &Step) -> Option<Step> {
-    let found = details(cx, end)?;
-    if let Some(step) = found.stopped(cx) {
+    let found = details(cx, end);
+    if let Some(step) = found.as_ref().and_then(|found| found.stopped(cx)) {
         return Some(step);
     }
+
+    // The daemon sees a crash loop even if it cannot ask Podman.
+    if end.endpoint().is_some_and(|endpoint| endpoint.runtime() == Some(Runtime::Podman))
+        && symptom.cause == Some(Cause::InterfaceMissing)
+        && let Some(finding) = cx.observer.findings().iter().find(|finding| is_container_failing(finding, &end.name))
+    {
+        let summary = format!("{} restarted during the test", end.name);
+        return Some(lan::missing::of_finding(cx, Cause::ContainerStopped, &summary, finding));
+    }
+    let found = found?;
 
     let restarts = found.container.restarts;
     if restarts == 0 || symptom.cause != Some(Cause::InterfaceMissing) || found.end(cx).site == end.site {
@@ -109,6 +120,11 @@ pub(crate) fn gone(cx: &RequestContext<'_>, end: &PathEnd<'_>, symptom: &Step) -
     let summary = format!("{} restarted during the test, and its restart count is {restarts}", end.name);
     let step = Step::failed(StepKind::Process, Cause::ContainerStopped, found.place(cx), summary);
     Some(step.with_fix(found.read_logs(cx)))
+}
+
+/// Returns whether `finding` says that the container `name` keeps exiting, or fails in another way.
+pub fn is_container_failing(finding: &Finding, name: &str) -> bool {
+    finding.code == FindingCode::ContainerNotReady && finding.object == Subject::Container && finding.name == name
 }
 
 /// Replaces `symptom` if it says that nothing has the destination address, which belongs to a stopped container.

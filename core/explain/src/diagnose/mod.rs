@@ -14,7 +14,7 @@ pub(crate) mod host_access;
 mod interface;
 mod neighbor;
 mod peering;
-mod published;
+pub(crate) mod published;
 mod routed;
 mod routing;
 mod socket;

@@ -1,13 +1,66 @@
 //! Diagnoses the path from a port that Docker or Podman publishes to its container. The container's namespace is not
 //! watched until a probe reaches it.
 
-use model::Runtime;
+use std::net::SocketAddr;
+
+use model::{PortProtocol, Runtime};
 
 use super::{Leg, forwarding, interface, routing};
 use crate::capture::Interface;
+use crate::containers::Found;
+use crate::inventory::Site;
 use crate::observation::{Flow, Route, Space};
+use crate::runtime::{NetworkMode, Selector};
 use crate::trail::Handoff;
-use crate::{Cause, Direction, Protocol, Step, StepKind, narrate, trail};
+use crate::{Cause, Direction, Protocol, Status, Step, StepKind, containers, narrate, trail};
+
+/// The command that restores the firewall rules of root's Podman containers.
+pub(crate) const PODMAN_RELOAD: &str = "podman network reload --all";
+
+/// Reports a request for a port that Podman publishes, if its `steps` show that the host itself has answered it.
+///
+/// Unlike Docker, Podman has no proxy. It only reserves the port, with a socket that refuses or ignores its clients.
+pub(crate) fn untranslated(leg: &Leg<'_>, steps: &[Step]) -> Option<Step> {
+    let cx = leg.cx;
+    let arrival = leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.at.site.space == Space::Host)?;
+    let site = arrival.at.site;
+    let asked = arrival.seen.destination;
+    let has_reached_sockets = match steps.iter().find(|step| step.status == Status::Failed) {
+        Some(step) => matches!(step.cause, Some(Cause::NotListening | Cause::ListenQueueFull)),
+        None => steps.iter().any(|step| step.kind == StepKind::Socket && step.status == Status::Ok),
+    };
+    // Most of Podman's bridges have no IPv6, and therefore no rules for it.
+    if !has_reached_sockets || leg.flow.protocol != Protocol::Tcp || !asked.is_ipv4() {
+        return None;
+    }
+    if forwarding::translation(leg, arrival.at.state).is_some() {
+        return None;
+    }
+
+    let candidates = containers::on_host(cx, &site.host, Selector::Port(PortProtocol::Tcp, asked.port()));
+    let found = candidates.iter().find(|found| is_behind_podman_rule(leg, found, asked))?;
+    let summary = format!("The rule that forwards port {} to {} is missing", asked.port(), found.container.name);
+    let step = Step::failed(StepKind::Nat, Cause::NatMissing, cx.place(site), summary)
+        .note("Podman does not restore its rules after a firewall reload, and has none for an internal network");
+    Some(step.with_fix(cx.run_in(site, "", PODMAN_RELOAD)))
+}
+
+/// Returns whether Podman must forward the host's socket `asked` to a running container on one of its own bridges.
+fn is_behind_podman_rule(leg: &Leg<'_>, found: &Found, asked: SocketAddr) -> bool {
+    let container = &found.container;
+    let is_published = container.published.iter().any(|ports| {
+        let has_address = ports.address.is_none_or(|address| address.is_unspecified() || address == asked.ip());
+        ports.protocol == PortProtocol::Tcp && ports.host_ports().contains(&asked.port()) && has_address
+    });
+    // The daemon publishes the ports of a container on an overlay, and repairs its own rules.
+    let is_on_overlay = found.end(leg.cx).endpoints.iter().any(|it| leg.cx.inventory.is_overlay(&it.network_id));
+    let is_on_bridge = leg.capture.interfaces_in(&Site::host(&found.host)).any(|at| {
+        let has_subnet = at.link.addresses.iter().any(|own| container.addresses.iter().any(|it| own.contains(it)));
+        has_subnet && forwarding::is_local_bridge(leg, at)
+    });
+    let has_own_network = matches!(container.mode, NetworkMode::Network(_));
+    container.runtime == Runtime::Podman && has_own_network && is_published && is_on_bridge && !is_on_overlay
+}
 
 /// Reports a host that translates the request to an address on one of its bridges, but does not route it there.
 pub(super) fn misrouted(leg: &Leg<'_>) -> Option<Step> {

@@ -219,6 +219,9 @@ fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let is_dockers = leg.from.runtime.as_ref().is_some_and(|found| found.container.runtime == model::Runtime::Docker);
     Some(if is_dockers || bridge.at.link.name == DOCKER_BRIDGE {
         step.with_fix("Restart Docker on that host, because it does not restore its NAT rules after a firewall reload")
+    } else if bridge.at.link.name.starts_with("podman") {
+        let reload = leg.cx.run_in(hop.at.site, "", super::published::PODMAN_RELOAD);
+        step.with_fix(format!("Podman does not restore its NAT rules after a firewall reload. {reload}"))
     } else {
         step.defer_to_check("Look for NAT rules that take precedence, and run `trunkline check` on that host")
     })

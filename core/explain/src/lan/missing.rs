@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding, KeptAddress, NetworkView};
-use model::{FindingCode, Installation, setup};
+use model::{FindingCode, Installation, Runtime, setup};
 
 use super::exposing::{expected_at, lost_url, of_container};
 use super::names::{self, Announcement};
@@ -40,11 +40,15 @@ pub(super) fn explain(cx: &RequestContext<'_>, label: &str, was_queried: bool) -
     if let Some(step) = lost_url(cx, std::slice::from_ref(&name)) {
         return Announcement::Broken(step.note(symptom));
     }
+    if let Some(finding) = findings.iter().find(|finding| has_lost_network(finding, label)) {
+        let summary = format!("{} has no address on the LAN", finding.name);
+        return Announcement::Broken(of_finding(cx, Cause::ContainerDisconnected, &summary, finding).note(symptom));
+    }
     if let Some(found) = &expected_at(cx, &name, label) {
         return Announcement::Broken(of_container(cx, &name, found, &findings).note(symptom));
     }
-    if let Some(container) = kept(cx).filter_map(|kept| kept.name.as_ref()).find(|name| has_part(name, label)) {
-        return Announcement::Broken(removed(cx, container).note(symptom));
+    if let Some(kept) = kept(cx).find(|kept| kept.name.as_ref().is_some_and(|name| has_part(name, label))) {
+        return Announcement::Broken(removed(cx, kept).note(symptom));
     }
     Announcement::Unknown(unknown(cx, label, symptom))
 }
@@ -54,7 +58,7 @@ pub(super) fn not_announced(summary: String) -> Step {
 }
 
 /// Returns the step for a problem that this host already knows.
-pub(super) fn of_finding(cx: &RequestContext<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
+pub(crate) fn of_finding(cx: &RequestContext<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
     let summary = format!("{summary}: {}", finding.problem);
     let mut fix = finding.hint.clone().unwrap_or_else(|| "run `trunkline check`".into());
     if let Some(first) = fix.get_mut(..1) {
@@ -136,8 +140,10 @@ pub(super) fn other_name(endpoint: &EndpointView) -> String {
     let name = &endpoint.name;
     let rename = if endpoint.exposed.is_some() {
         "another name with the --name flag of expose"
-    } else {
+    } else if endpoint.takes_url_labels() {
         "another name with the label trunkline.name"
+    } else {
+        "another name with a network alias"
     };
     match names::url_of(endpoint) {
         Some(url) => format!("Open {url} to reach {name}, or give it {rename}"),
@@ -156,8 +162,16 @@ fn has_part(container: &str, label: &str) -> bool {
     format!("-{container}-").contains(&format!("-{label}-"))
 }
 
+/// Returns whether `finding` says that the container that is expected at `label` runs without its network.
+fn has_lost_network(finding: &Finding, label: &str) -> bool {
+    // The name of a rootless container starts with that of its user.
+    let container = finding.name.rsplit('/').next().unwrap_or_default();
+    finding.code == FindingCode::ContainerNetworkLost && has_part(container, label)
+}
+
 /// Reports a container that had an address on the LAN, and has stopped or been removed.
-fn removed(cx: &RequestContext<'_>, name: &str) -> Step {
+fn removed(cx: &RequestContext<'_>, kept: &KeptAddress) -> Step {
+    let name = kept.name.as_deref().unwrap_or_default();
     let existing = containers::on_host(cx, &cx.inventory.this, Selector::Name(name.to_owned()));
     if let Some(found) = existing.first() {
         return of_container(cx, "before", found, &cx.observer.findings());
@@ -165,6 +179,9 @@ fn removed(cx: &RequestContext<'_>, name: &str) -> Step {
 
     let place = cx.place(&cx.this_host());
     let step = Step::failed(StepKind::Process, Cause::ContainerStopped, place, format!("{name} is no longer running"));
+    if kept.runtime == Some(Runtime::Podman) {
+        return step.with_fix("Start its container, pod or systemd unit again");
+    }
     if let Some(fix) = start_docker(cx) {
         return step.note("Docker is not running").with_fix(fix);
     }
@@ -193,8 +210,8 @@ fn start_docker(cx: &RequestContext<'_>) -> Option<String> {
 
 /// Reports the container that last had `address`.
 pub(crate) fn former_owner(cx: &RequestContext<'_>, address: IpAddr) -> Option<Step> {
-    let name = kept(cx).find(|kept| kept.address == address)?.name.as_ref()?;
-    Some(removed(cx, name))
+    let kept = kept(cx).find(|kept| kept.address == address).filter(|kept| kept.name.is_some())?;
+    Some(removed(cx, kept))
 }
 
 /// Reports a name that no container has.

@@ -5,7 +5,7 @@
 
 pub(crate) mod exposed;
 mod exposing;
-mod missing;
+pub(crate) mod missing;
 pub(crate) mod names;
 pub(crate) mod ports;
 

@@ -1,7 +1,7 @@
 //! The ports that Trunkline maps and closes on a container's LAN addresses.
 
 use model::view::EndpointView;
-use model::web::Scheme;
+use model::web::{PORT_LABEL, Scheme};
 use model::{PortMap, PortProtocol};
 
 use crate::containers::ports::Closed;
@@ -104,14 +104,19 @@ pub(crate) fn fix_for_url(cx: &RequestContext<'_>, end: &PathEnd<'_>, closed: &C
 
     let other = Url::of(&url.host, port);
     if closed.is_forwarded {
-        let correct = format!("{} with {port} in the ports or labels of {name}, and recreate it", closed.port);
+        let settings = match endpoint.has_web_port_option {
+            true => "option web_port",
+            false if endpoint.takes_url_labels() || endpoint.labels.contains_key(PORT_LABEL) => "ports or labels",
+            false => "ports",
+        };
+        let correct = format!("{} with {port} in the {settings} of {name}, and recreate it", closed.port);
         if port == url.port {
             return Some(format!("Replace {correct}"));
         }
         return Some(format!("Open {other} instead, or replace {correct}"));
     }
     if url.port == other.scheme.default_port() {
-        return Some(format!("Open {other} instead, or recreate {name} with the label trunkline.port={port}"));
+        return Some(format!("Open {other} instead, or recreate {name} with {}", endpoint.web_port_setting(port)));
     }
     Some(format!("Open {other} instead"))
 }

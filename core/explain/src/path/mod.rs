@@ -49,6 +49,13 @@ impl<'a> Path<'a> {
         self.from = self.from.or(request.first().map(|hop| hop.seen.source.ip()));
         let leg = self.leg(cx, &capture, &request);
         let mut tested = self.describe(&leg, &outcome);
+        if let Some(step) = diagnose::published::untranslated(&leg, &tested.steps) {
+            let on_the_way = |step: &Step| step.kind != StepKind::Socket && step.status != Status::Failed;
+            return Tested {
+                steps: tested.steps.into_iter().take_while(on_the_way).chain([step]).collect(),
+                verified: false,
+            };
+        }
 
         if tested.verified {
             if retried {

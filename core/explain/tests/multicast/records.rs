@@ -32,6 +32,7 @@ fn endpoint(n: u8) -> EndpointView {
         lan_only_mapping: None,
         private_ports: Vec::new(),
         not_ready: false,
+        has_web_port_option: false,
         network_id: NetworkId::from_entropy([9; 32]),
         network: "app".into(),
         addresses: vec![address(n)],

@@ -172,8 +172,13 @@ finding_codes! {
             "A network's containers use the DNS server, but it is not running.",
             "Start the `trunkline-dns` service.";
         DnsRedirectBroken = "dns_redirect_broken",
-            "A Docker container's lookups do not reach the DNS server, so only Docker's resolver answers them.",
+            "A container's lookups do not reach the DNS server, so only Docker's or Podman's own server answers them.",
             "Check that `nft` is installed, and restart the `trunkline-dns` service.";
+        DnsServersDisagree = "dns_servers_disagree",
+            "A Podman container has DNS servers that know different names, and Podman lists them in random order.",
+            "Enable `dns` on the Trunkline network. If the container is rootless, use a pod instead of a bridge.",
+            severity: Warning,
+            caused_by: [PARENT, ATTACHMENT, DNS_SERVER, &[Self::DnsLookupFailed]];
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
             "A server that resolves the containers' public names is not responding.",
             "Check that it is running and reachable from this host, or replace it.",
@@ -245,8 +250,8 @@ finding_codes! {
             "If that is unintended, allow the host's port in that firewall.",
             severity: Warning;
         ContainerNetworkLost = "container_network_lost",
-            "A container runs without one of its networks, which Docker removed from it after a failed start.",
-            "Correct the cause that the message describes. The daemon then connects the container again.";
+            "A container runs without one of its networks, after a failed Docker start or a failed Podman reload.",
+            "Correct the cause. The daemon then connects a Docker container again. In Podman, repeat the reload.";
         InterfaceModified = "interface_modified",
             "A container's interface was renamed or reconfigured inside the container, or has lost a route.",
             "If the change was unintended, disconnect and reconnect the container.";
@@ -475,8 +480,8 @@ finding_codes! {
             "Connect to the container's own address. For a port on the host, give a bridge network the default route.",
             severity: Advice;
         InvalidLabel = "invalid_label",
-            "A container's `trunkline.port`, `trunkline.scheme` or `trunkline.name` label has an invalid value.",
-            "Correct the label, and recreate the container.";
+            "A container's `trunkline.port`, `trunkline.scheme` or `trunkline.name` label is invalid or has no effect.",
+            "Correct the label, or move it to the pod or container that owns the network. Then recreate that one.";
         HostAccessShadowed = "host_access_shadowed",
             "The host reaches a container through a macvlan interface of your own instead of `host_access`.",
             "Run the command in the hint, and remove that interface from the host's configuration.",

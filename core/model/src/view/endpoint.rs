@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::check::Health;
-use crate::web::WebPort;
+use crate::web::{PORT_LABEL, WebPort};
 use crate::{
     Container, EndpointId, EndpointRoute, HostId, Lease, Lease6, MacAddr, NamespaceId, NetworkId, Owner, PortProtocol,
     PublishedPorts, Resolver, Runtime, SandboxId, SandboxStatus, Timestamp,
@@ -73,6 +73,9 @@ pub struct EndpointView {
     /// The container's port to which its URL on the LAN leads, from a label, an option or a mapping of port 80 or 443.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub web_port: Option<WebPort>,
+    /// Whether the container has the option `web_port`, which overrides its label.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_web_port_option: bool,
     /// Gateways of the endpoint's subnets, in the order of `addresses`. Subnets without a gateway are skipped.
     pub gateways: Vec<IpAddr>,
     /// Routes through the endpoint's interface.
@@ -146,6 +149,22 @@ impl EndpointView {
             (None, IpAddr::V4(address)) => format!("{scheme}://{address}"),
             (None, IpAddr::V6(address)) => format!("{scheme}://[{address}]"),
         })
+    }
+
+    /// Returns whether to advise labels for the container's URL. Podman reveals labels only through its API socket,
+    /// which is off by default, but which Compose needs too.
+    pub fn takes_url_labels(&self) -> bool {
+        self.runtime() == Some(Runtime::Docker) || self.labels.project().is_some()
+    }
+
+    /// Describes the setting that makes `port` the web port once the container is recreated.
+    pub fn web_port_setting(&self, port: u16) -> String {
+        let option = format!("the option web_port={port}");
+        match (self.takes_url_labels(), self.runtime()) {
+            (true, _) if !self.has_web_port_option => format!("the label {PORT_LABEL}={port}"),
+            (false, Some(Runtime::Podman)) => format!("{option} (--network {}:web_port={port})", self.network),
+            _ => option,
+        }
     }
 
     /// Returns whether the container's TCP `port` is one of its `private_ports`.

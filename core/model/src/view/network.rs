@@ -183,6 +183,9 @@ pub struct KeptAddress {
     pub reason: KeptFor,
     /// Name of the container, if it is known.
     pub name: Option<String>,
+    /// The container's runtime, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<crate::Runtime>,
     /// The host that keeps it, unless that is the reporting host.
     pub host: Option<HostId>,
 }

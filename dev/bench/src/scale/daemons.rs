@@ -107,7 +107,7 @@ impl Cluster<'_> {
         concurrently(&attaches, |(socket, sandbox)| connect(socket, sandbox))?;
         let conflicts = self.average(&["trunkline_store_conflicts_total"])? - before;
         for (socket, sandbox) in &attaches {
-            let request = model::request::DisconnectRequest { target: Target::Path(sandbox.path()) };
+            let request = model::request::DisconnectRequest::from(Target::Path(sandbox.path()));
             client(socket)?.send(&call::disconnect(NETWORK, &request)).map_err(Error::api("detach"))?;
         }
         Ok(conflicts)

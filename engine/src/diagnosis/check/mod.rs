@@ -12,7 +12,7 @@ use crate::context::{Context, this_host};
 use crate::diagnosis::{check_host, settled};
 use crate::docker::{binding, handoff_link, naming, swaps};
 use crate::endpoints::failed_starts::FailedStarts;
-use crate::endpoints::{evicted, orphans};
+use crate::endpoints::{evicted, orphans, reloads};
 use crate::integrity::scan;
 use crate::interfaces::drift;
 use crate::managers::board::test_names;
@@ -84,6 +84,8 @@ fn host_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Erro
 
     found.extend(rollout::check_updates(cx));
     found.extend(evicted::check(cx)?);
+    found.extend(reloads::check(cx));
+    found.extend(cx.restarts.findings(Instant::now(), |id| cx.registry.lock().endpoints.contains_key(id)));
     for runtime in [Runtime::Docker, Runtime::Podman] {
         found.extend(FailedStarts::new(cx.intents.path(), runtime).findings());
     }

@@ -105,6 +105,7 @@ impl Redact for EndpointView {
             labels: model::Labels::default(),
             identity_unknown: self.identity_unknown,
             not_ready: self.not_ready,
+            has_web_port_option: self.has_web_port_option,
             network_id: self.network_id,
             network: self.network,
             addresses: self.addresses,

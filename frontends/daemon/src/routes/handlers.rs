@@ -106,9 +106,7 @@ pub(super) async fn disconnect(
 ) -> ApiResult {
     let reference = reference(path)?;
     let request = payload::<DisconnectRequest>(body)?;
-    app.timed(StatusCode::OK, &app.metrics.detach, |engine| {
-        Ok(engine.disconnect_for(*caller, &reference, &request.target)?)
-    })
+    app.timed(StatusCode::OK, &app.metrics.detach, |engine| Ok(engine.disconnect_for(*caller, &reference, &request)?))
 }
 
 pub(super) async fn check_network(State(app): State<App>, path: Reference, body: Payload) -> ApiResult {

@@ -79,5 +79,5 @@ async fn disconnect(State((app, _)): Served, caller: Extension<Caller>, path: Re
     let name = extract::reference(path)?;
     let request = small_payload::<DisconnectRequest>(body)?;
     let account = Account { uid: caller.uid, ..Account::default() };
-    app.call(|engine| Ok(engine.rootless(&account).disconnect(&name, &request.target)?))
+    app.call(|engine| Ok(engine.rootless(&account).disconnect(&name, &request)?))
 }

@@ -14,6 +14,7 @@ use kernel::Namespace;
 use kernel::sys::PacketSocket;
 use packet::UdpFrame;
 use rustix::event::PollFlags;
+use socket2::{Domain, SockFilter, Socket, Type};
 
 use crate::path::decode::Decoder;
 use crate::path::filter::{self, Select};
@@ -56,6 +57,28 @@ pub fn interfaces(namespace: &Namespace) -> io::Result<Vec<Link>> {
 /// Fails if the namespace cannot be entered.
 pub fn tcp_listeners(namespace: &Namespace) -> io::Result<Vec<SocketAddr>> {
     namespace.run(|| Ok(procfs::listeners(Protocol::Tcp)))
+}
+
+/// Returns whether one of the namespace's own sockets answers its connections to `server`, so that no NAT applies.
+///
+/// The handshake is never completed, because some servers log or even ban a client that sends no request.
+///
+/// # Errors
+/// Fails if the namespace cannot be entered or a socket cannot be opened.
+pub fn ends_in_namespace(namespace: &Namespace, server: SocketAddr) -> io::Result<bool> {
+    /// `BPF_RET | BPF_K` in linux/bpf_common.h. A filter that returns 0 drops the packet.
+    const RETURN: u16 = 0x06;
+    /// The time that a busy kernel gets to pass a packet through the loopback interface.
+    const LOOPBACK_DELAY: Duration = Duration::from_millis(50);
+
+    namespace.run(|| {
+        let socket = Socket::new(Domain::for_address(server), Type::STREAM, None)?;
+        socket.attach_filter(&[SockFilter::new(RETURN, 0, 0, 0)])?;
+        // This always fails, because the reply is dropped.
+        let _ = socket.connect_timeout(&server.into(), LOOPBACK_DELAY);
+        let client = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok(procfs::has_connection(server, client))
+    })
 }
 
 /// Returns the time since the process `pid` started, unless it has exited. See `starttime` in proc_pid_stat(5).

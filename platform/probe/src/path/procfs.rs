@@ -125,6 +125,15 @@ pub(crate) fn sockets(protocol: Protocol) -> Vec<(SocketAddr, u64)> {
     all
 }
 
+/// Returns whether there is a TCP connection, or a request for one, with these addresses.
+pub(crate) fn has_connection(local: SocketAddr, remote: SocketAddr) -> bool {
+    let canonical = |field| kernel::parse_proc_socket(field).map(|it| (it.ip().to_canonical(), it.port()));
+    let wanted = [local, remote].map(|socket| Some((socket.ip(), socket.port())));
+    let tables = ["tcp", "tcp6"].map(|name| fs::read_to_string(net(name)).unwrap_or_default());
+    let mut lines = tables.iter().flat_map(|table| table.lines());
+    lines.any(|line| line.split_whitespace().skip(1).take(2).map(canonical).eq(wanted))
+}
+
 /// Returns a socket's local address if it has no remote one.
 fn parse_listener(line: &str) -> Option<SocketAddr> {
     let mut fields = line.split_whitespace().skip(1);

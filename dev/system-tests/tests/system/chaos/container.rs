@@ -41,7 +41,7 @@ impl Container {
     /// Retries, as a runtime does, until the daemon confirms that the endpoint is gone.
     pub(super) fn detach(&mut self) {
         self.address = None;
-        let request = call::disconnect(self.network, &DisconnectRequest { target: Target::Path(self.sandbox.path()) });
+        let request = call::disconnect(self.network, &DisconnectRequest::from(Target::Path(self.sandbox.path())));
         until!(match Client::connect(&self.daemon_socket).and_then(|mut client| client.send(&request)) {
             Ok(_) => true,
             Err(error) => error.status() == Some(404),

@@ -10,6 +10,7 @@ mod contract;
 mod faults;
 mod lab;
 mod partial_service;
+mod podman;
 mod service;
 mod table;
 mod traffic;

@@ -134,7 +134,7 @@ impl User {
     }
 
     pub(super) fn disconnect(&self, network: &str, target: Target) -> Result<EndpointView, ClientError> {
-        self.send(&call::disconnect(network, &DisconnectRequest { target }))
+        self.send(&call::disconnect(network, &DisconnectRequest::from(target)))
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error
 pub(crate) fn disconnect(args: &DisconnectArgs, session: &Session) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
     let target = resolve(&mut daemon, &args.target)?;
-    let endpoint = daemon.send(&call::disconnect(&args.network, &DisconnectRequest { target }))?;
+    let endpoint = daemon.send(&call::disconnect(&args.network, &DisconnectRequest::from(target)))?;
     update_resolv_conf(&endpoint, session);
     Ok(0)
 }

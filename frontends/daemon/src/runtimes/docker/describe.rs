@@ -34,7 +34,7 @@ pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::
         Selector::Sidecars(name) => Some(inspect(&client, name)?),
         _ => None,
     };
-    listed.retain(|summary| may_match(summary, selector));
+    listed.retain(|summary| may_match(runtime, summary, selector));
     if let Selector::Name(name) = selector
         && listed.iter().any(|summary| summary.name() == Some(name))
     {
@@ -65,7 +65,7 @@ pub(crate) fn is_timeout(error: &io::Error) -> bool {
 }
 
 /// Returns whether a listed container can match.
-fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
+fn may_match(runtime: Runtime, summary: &ContainerSummary, selector: &Selector) -> bool {
     match selector {
         Selector::Name(name) | Selector::Id(_, name) => {
             summary.name() == Some(name)
@@ -74,7 +74,8 @@ fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
         }
         // The listing has neither hostnames nor aliases.
         Selector::Label(_) => summary.labels.get(compose::ONE_OFF).is_none_or(|value| value != "True"),
-        Selector::Sidecars(_) => summary.network_settings.networks.is_empty(),
+        // Podman lists a sidecar with the networks of their owner.
+        Selector::Sidecars(_) => runtime == Runtime::Podman || summary.network_settings.networks.is_empty(),
         Selector::Address(address) => summary.network_settings.networks.values().any(|settings| {
             let known = [&settings.ipv4, &settings.ipv6, &settings.configured.ipv4, &settings.configured.ipv6];
             known.into_iter().any(|own| own.parse::<IpAddr>() == Ok(*address))

@@ -3,8 +3,9 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
-use engine::BoundNetwork;
+use engine::{BoundNetwork, CRASH_LOOP_RESTARTS};
 use explain::runtime::Silence;
 use model::{Runtime, compose};
 use topology::ServiceState;
@@ -13,14 +14,12 @@ use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::objects::{ContainerDetails, ContainerSummary};
 use crate::runtimes::docker::{describe, recreate, starting};
 
-/// The number of automatic restarts that make a crash loop. Starting a container by hand resets its count.
-const CRASH_LOOP_RESTARTS: u32 = 3;
-
 /// A container in its runtime's listing.
 pub(crate) struct Listed {
     pub(crate) runtime: Runtime,
     summary: ContainerSummary,
     socket: PathBuf,
+    details: OnceLock<Option<ContainerDetails>>,
 }
 
 /// The failure of a container's last start.
@@ -40,7 +39,7 @@ pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> Result
         let all = true;
         match Client::new(socket.clone()).containers(all) {
             Ok(listed) => {
-                found.extend(listed.into_iter().map(|summary| Listed { runtime, summary, socket: socket.clone() }));
+                found.extend(listed.into_iter().map(|summary| Listed::new(runtime, summary, socket.clone())));
             }
             Err(error) if describe::is_timeout(&error) => return Err(Silence::Slow(runtime)),
             Err(error) => tracing::debug!(%runtime, %error, "failed to get containers from their runtime"),
@@ -51,6 +50,10 @@ pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> Result
 }
 
 impl Listed {
+    fn new(runtime: Runtime, summary: ContainerSummary, socket: PathBuf) -> Self {
+        Self { runtime, summary, socket, details: OnceLock::new() }
+    }
+
     pub(crate) fn id(&self) -> &str {
         &self.summary.id
     }
@@ -101,12 +104,21 @@ impl Listed {
     }
 
     pub(crate) fn is_unhealthy(&self) -> bool {
-        self.summary.status.ends_with("(unhealthy)")
+        match self.runtime {
+            // Podman's listing omits the result of the health check.
+            Runtime::Podman => self.inspect().is_some_and(|details| details.state.health.status == "unhealthy"),
+            _ => self.summary.status.ends_with("(unhealthy)"),
+        }
     }
 
     /// Returns the name or ID of the container whose network this one shares.
     pub(crate) fn network_owner(&self) -> Option<&str> {
-        self.summary.host_config.network_mode.strip_prefix("container:")
+        let config = match self.runtime {
+            // Podman's listing has the same network mode for all containers (`LibpodToContainer` in its API).
+            Runtime::Podman => &self.inspect()?.host_config,
+            _ => &self.summary.host_config,
+        };
+        config.network_mode.strip_prefix("container:")
     }
 
     /// Returns whether the container uses one of Docker's `bound` networks, or Podman's with these `names`.
@@ -137,8 +149,8 @@ impl Listed {
     }
 
     /// Returns `None` if the container has been removed or is being started, in which case it has nothing to report.
-    fn inspect(&self) -> Option<ContainerDetails> {
-        Client::new(self.socket.clone()).container(self.id()).ok()
+    fn inspect(&self) -> Option<&ContainerDetails> {
+        self.details.get_or_init(|| Client::new(self.socket.clone()).container(self.id()).ok()).as_ref()
     }
 }
 
@@ -171,7 +183,7 @@ mod tests {
             std::thread::spawn(move || respond_once(&listener, &details));
 
             let summary = json!({ "Id": "1", "State": "exited", "Status": "Exited (137) 2 minutes ago" });
-            let listed = Listed { runtime: Runtime::Docker, summary: serde_json::from_value(summary).unwrap(), socket };
+            let listed = Listed::new(Runtime::Docker, serde_json::from_value(summary).unwrap(), socket);
             assert_eq!(listed.unusual_state(), expected);
         }
     }

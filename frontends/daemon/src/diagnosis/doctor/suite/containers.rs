@@ -1,7 +1,9 @@
 //! Asks the runtimes about the services that no probe can test, because they do not run or have lost their network.
 
 use engine::Outcome;
+use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding};
+use model::web::{NAME_LABEL, PORT_LABEL, SCHEME_LABEL, UrlSettings};
 use model::{FindingCode, Subject, compose};
 use topology::ServiceState;
 
@@ -54,6 +56,8 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
             found.push(not_ready(container, KEEPS_EXITING));
         } else if container.is_unhealthy() {
             found.push(not_ready(container, "the container's health check fails"));
+        } else if let Some(owner) = owner.filter(|_| !chosen.contains(container.id())) {
+            found.extend(misplaced_label(cx, container, owner));
         }
     }
     Outcome::Audited(found)
@@ -96,6 +100,37 @@ fn stranding(sidecar: &Listed, owner: Option<&Listed>) -> Option<String> {
         owner.name(),
         sidecar.runtime
     ))
+}
+
+/// Reports a URL label on a container that shares the LAN address of `owner`, as those in a pod do. The address has
+/// one URL, which only the labels of its owner decide.
+fn misplaced_label(cx: &RunContext<'_>, sidecar: &Listed, owner: &Listed) -> Option<Finding> {
+    let is_owners = |it: &&EndpointView| it.container.id.as_ref().is_some_and(|id| id.as_str() == owner.id());
+    let endpoint =
+        cx.local_endpoints().filter(is_owners).find(|it| it.exposed.is_none() && !it.mdns_names.is_empty())?;
+    // An exposed sidecar has an address and a URL of its own.
+    if endpoint_of(cx, sidecar).is_some() {
+        return None;
+    }
+
+    let labels = [NAME_LABEL, PORT_LABEL, SCHEME_LABEL].into_iter();
+    let labels = labels.filter_map(|key| Some((key.to_owned(), sidecar.label(key)?.to_owned())));
+    let wanted = UrlSettings::of_labels(&labels.collect()).ok()?;
+    let setting = if let Some(port) = wanted.port.filter(|port| endpoint.web_port.is_none_or(|web| web.port != *port)) {
+        endpoint.web_port_setting(port)
+    } else if let Some(name) = wanted.name.filter(|name| !endpoint.mdns_names.contains(&format!("{name}{SUFFIX}"))) {
+        format!("the label {NAME_LABEL}={name}")
+    } else {
+        let scheme = wanted.scheme.filter(|scheme| endpoint.web_port.is_some_and(|web| web.scheme != *scheme))?;
+        format!("the label {SCHEME_LABEL}={scheme}")
+    };
+
+    let owner = &endpoint.name;
+    let message = format!(
+        "its URL labels have no effect, because it shares the network of {owner}; hint: remove them, and recreate \
+         {owner} with {setting}"
+    );
+    Some(Finding::new(FindingCode::InvalidLabel, Subject::Container, sidecar.name(), message))
 }
 
 fn not_running(cx: &RunContext<'_>, container: &Listed) -> Option<Finding> {

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use engine::Outcome;
+use explain::observation::Route;
 use explain::{Cause, Request};
 use kernel::Namespace;
-use model::{ExposedTarget, FindingCode, PortProtocol};
+use model::{ExposedTarget, FindingCode, PortProtocol, Runtime};
 use probe::path::liveness;
 
 use super::ports::{self, Closed, Mapping};
@@ -32,7 +33,10 @@ pub(super) fn run(container: &Container<'_>, target: &ExposedTarget, address: Ip
     }
 
     let router = super::client(container, address);
-    let connect = |mapping| super::connect(container, router, address, mapping);
+    let connect = |mapping| {
+        let fault = find_missing_rules(container, target, address, mapping);
+        fault.unwrap_or_else(|| super::connect(container, router, address, mapping))
+    };
     let accepts = |mapping: Mapping| container.sender().accepts(router?, SocketAddr::new(address, mapping.public));
     match ports::served(&endpoint.published, endpoint.web_port.map(|web| web.port), &listeners, address) {
         Ok(mappings) => mappings.first().copied().map_or(Outcome::NotApplicable, connect),
@@ -47,6 +51,31 @@ pub(super) fn run(container: &Container<'_>, target: &ExposedTarget, address: Ip
             super::report_closed(container, address, mapping, closed, program.age)
         }
     }
+}
+
+/// Returns the host's socket to which TCP `port` of the exposed `address` is forwarded.
+pub(super) fn old_socket(target: &ExposedTarget, address: IpAddr, port: u16) -> Option<SocketAddr> {
+    let forward = target.forward(PortProtocol::Tcp, port)?;
+    let Route::Via { source, .. } = Sender::Host.route(address)? else { return None };
+    Some(SocketAddr::new(forward.host_address.map(IpAddr::V4).or(source)?, forward.host_port))
+}
+
+/// Diagnoses a Podman container whose connections end on the host. Podman 5 reserves a published port with a socket
+/// that nothing reads, so a handshake succeeds even after a firewall reload has deleted the rules for that port.
+fn find_missing_rules(
+    container: &Container<'_>,
+    target: &ExposedTarget,
+    address: IpAddr,
+    mapping: Mapping,
+) -> Option<Outcome> {
+    if target.runtime != Some(Runtime::Podman) {
+        return None;
+    }
+    let old = old_socket(target, address, mapping.public)?;
+    if !liveness::ends_in_namespace(&Sender::Host.open()?, old).ok()? {
+        return None;
+    }
+    diagnose(container, SocketAddr::new(address, mapping.public), &super::url(container.endpoint, address, mapping))
 }
 
 /// The running program behind an exposed address.

@@ -145,17 +145,20 @@ fn report_closed(
         ),
         (Closed::OtherPort(other), ..) => {
             // A container that has moved from `expose` to the network keeps its web port without any label or mapping.
-            // The user would find nothing to replace, so advise setting the label.
+            // The user would find nothing to replace, so advise a new setting.
             let edit = if endpoint.exposed.is_none() && WEB_PORTS.contains(&mapping.public) {
-                format!("set the container's label trunkline.port={other}, or its option web_port if it has one")
+                format!("give the container {}", endpoint.web_port_setting(other))
+            } else if endpoint.exposed.is_none() && !endpoint.takes_url_labels() {
+                format!("replace {port} with {other} in the container's ports")
             } else {
                 format!("replace {port} with {other} in the container's ports or its trunkline.port label")
             };
             format!("it leads to port {port}, but the container listens on port {other}; hint: {edit}, and recreate it")
         }
-        (.., Some(runtime @ (Runtime::Docker | Runtime::Podman))) => format!(
-            "nothing listens on port {port} in the container; hint: check that number, and run `{runtime} logs {name}`"
-        ),
+        (.., Some(runtime @ (Runtime::Docker | Runtime::Podman))) => {
+            let read_log = engine::runtime_instruction(runtime, "logs", &endpoint.container, name);
+            format!("nothing listens on port {port} in the container; hint: check that number, and {read_log}")
+        }
         _ if endpoint.exposed.is_some() => format!(
             "nothing listens on port {port} of the host; hint: start its program, or run \
              `trunkline expose --undo {name}`"
@@ -171,8 +174,9 @@ fn report_closed(
     };
     if may_be_starting && age < STARTUP_TIME {
         // A container in a crash loop has always just started, so "may still be starting" would be misleading. The
-        // `containers` test reports the loop.
-        if container.cx.listing().iter().flatten().any(|listed| listed.name() == name && listed.is_restarting()) {
+        // audit or the `containers` test reports the loop.
+        let is_listed = container.cx.listing().iter().flatten().any(|it| it.name() == name && it.is_restarting());
+        if is_listed || container.cx.diagnosis().findings().iter().any(|it| explain::is_container_failing(it, name)) {
             return Outcome::NotApplicable;
         }
         let message = format!("the container may still be starting, but {url} does not open yet, because {cause}");

@@ -6,9 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use explain::Url;
 use explain::browser::{Reception, Visit};
-use explain::observation::Route;
 use explain::query::WebResponse;
-use model::PortProtocol;
 use model::view::EndpointView;
 use model::web::{NAME_LABEL, PORT_LABEL, Scheme};
 
@@ -58,11 +56,7 @@ pub(super) fn problem(endpoint: &EndpointView, address: IpAddr, scheme: Scheme) 
 /// Requests `url`. Returns `None` if its port is closed.
 fn open(endpoint: &EndpointView, address: IpAddr, url: &Url) -> Option<(Visit, Reception)> {
     let (sender, server) = match &endpoint.exposed {
-        Some(target) => {
-            let forward = target.forward(PortProtocol::Tcp, url.port)?;
-            let Route::Via { source, .. } = Sender::Host.route(address)? else { return None };
-            (Sender::Host, SocketAddr::new(forward.host_address.map(IpAddr::V4).or(source)?, forward.host_port))
-        }
+        Some(target) => (Sender::Host, super::exposed::old_socket(target, address, url.port)?),
         None => (Sender::Container(endpoint), SocketAddr::new(address, url.port)),
     };
     let visit = Visit { url: url.clone(), server };
@@ -71,10 +65,10 @@ fn open(endpoint: &EndpointView, address: IpAddr, url: &Url) -> Option<(Visit, R
 }
 
 /// Returns whether a healthy service would not give `response`. A proxy for other names need not serve its own, unless
-/// a label asks for that URL.
+/// a label or an option asks for that URL.
 fn is_broken(endpoint: &EndpointView, response: &WebResponse) -> bool {
-    let is_asked_for =
-        endpoint.exposed.is_none() && [NAME_LABEL, PORT_LABEL].iter().any(|it| endpoint.labels.contains_key(*it));
+    let has_label = [NAME_LABEL, PORT_LABEL].iter().any(|it| endpoint.labels.contains_key(*it));
+    let is_asked_for = endpoint.exposed.is_none() && (has_label || endpoint.has_web_port_option);
     match response {
         WebResponse::Http { status: 500 | 502 | 504, .. } | WebResponse::RedirectLoop => true,
         WebResponse::Http { status: 400 | 421 | 503, .. } | WebResponse::HandshakeFailed(_) | WebResponse::Other => {
