@@ -24,8 +24,7 @@ const STABLE: Rootfs = Rootfs {
     name: "podman-trixie",
     suite: "trixie",
     packages: "podman,netavark,crun,busybox-static,systemd,nftables,iproute2,iputils-ping",
-    // debootstrap cannot configure systemd-resolved. The other packages are for the documentation tests and for
-    // rootless Podman.
+    // debootstrap cannot configure systemd-resolved. The next packages are for the documentation tests.
     extra: (
         "trixie",
         &[
@@ -40,9 +39,14 @@ const STABLE: Rootfs = Rootfs {
             "sudo",
             "tcpdump",
             "wireguard-go",
-            "passt",
-            "uidmap",
+            // apt installs these with Podman or Docker by default, and they affect networking. The test of
+            // the guide to Podman checks that no such package is missing.
+            "aardvark-dns",
+            "catatonit",
             "dbus-user-session",
+            "passt",
+            "slirp4netns",
+            "uidmap",
         ],
     ),
 };
@@ -55,8 +59,8 @@ const NEWEST: Rootfs = Rootfs {
     name: "runtimes-sid",
     suite: "sid",
     packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps,\
-               wireguard-go,passt,uidmap,bind9-dnsutils,etcd-server,docker-compose",
-    extra: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
+               wireguard-go,catatonit,passt,slirp4netns,uidmap,bind9-dnsutils,etcd-server,docker-compose",
+    extra: ("experimental", &["podman", "netavark", "aardvark-dns", "containernetworking-plugins"]),
 };
 
 /// A minimal system that replaces `debian:trixie-slim` when the tests build the container image, so that they need no
@@ -131,7 +135,7 @@ pub(crate) fn download(package: &str) -> Result<(), Error> {
 /// Returns the root file system with the latest runtimes, and downloads the programs that the benchmark unpacks.
 pub(crate) fn for_benchmark() -> Result<PathBuf, Error> {
     let rootfs = newest()?;
-    for package in ["aardvark-dns", "caddy", "nginx"] {
+    for package in ["caddy", "nginx"] {
         download_into(&rootfs, package)?;
     }
     Ok(rootfs)

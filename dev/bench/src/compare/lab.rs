@@ -121,7 +121,7 @@ pub(super) fn versions() -> Result<String, Error> {
             given=$($TRUNKLINE_LAB_DOCKERD --version | cut -d ' ' -f 3)
             installed=$(echo "$installed" | sed "s/docker.io [^,]*,/dockerd $given/")
         fi
-        aardvark=$(dpkg-deb --field var/cache/lab/aardvark-dns/aardvark-dns_*.deb Version)
+        aardvark=$(dpkg-query --admindir var/lib/dpkg --show --showformat '${Version}' aardvark-dns)
         echo "Measured on $(date -I) with $0 CPUs, Linux $(uname -r | cut -d. -f1,2)," \
             "${installed}and aardvark-dns ${aardvark%-*}." | fmt -w 120"#;
 

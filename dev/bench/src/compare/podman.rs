@@ -46,8 +46,6 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
 }
 
 fn measure_names(podman: &Podman<'_>, rounds: u16) -> Result<Vec<Row>, Error> {
-    let unpack = "for file in /var/cache/lab/aardvark-dns/*.deb; do dpkg-deb -x $file /; done";
-    lab::output(&mut podman.command("sh", ["-ec", unpack]))?;
     podman.ok(&format!("network create -d trunkline-macvlan -o dns=true {LAN} lan"))?;
     // aardvark-dns serves only bridge networks.
     podman.ok("network create bridged")?;
