@@ -23,6 +23,7 @@ mod docker;
 mod domain;
 pub mod mdns;
 mod message;
+pub mod podman;
 mod query;
 mod reverse;
 mod scope;

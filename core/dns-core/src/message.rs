@@ -86,7 +86,7 @@ pub fn address_response(query: &Query, addresses: Option<Vec<IpAddr>>) -> Option
 
 /// Returns the records that answer `question`. A name with no record of the requested type gets an empty answer, not
 /// NXDOMAIN (RFC 4074 section 4.2).
-fn answers(question: &op::Query, found: Lookup) -> Vec<Record> {
+pub(crate) fn answers(question: &op::Query, found: Lookup) -> Vec<Record> {
     let (target, data): (_, Vec<RData>) = match found {
         Lookup::Addresses(addresses) => (None, addresses.into_iter().map(address_data).collect()),
         Lookup::Alias(target, addresses) => (dns_name(&target), addresses.into_iter().map(address_data).collect()),
@@ -221,7 +221,7 @@ pub(crate) fn address_data(address: IpAddr) -> RData {
 }
 
 /// Converts a dotted name. Returns `None` if DNS cannot encode it, for example because a label exceeds 63 bytes.
-fn dns_name(name: &str) -> Option<Name> {
+pub(crate) fn dns_name(name: &str) -> Option<Name> {
     // Passing the labels as bytes preserves their case and bypasses IDNA processing.
     Name::from_labels(name.split('.').map(str::as_bytes)).ok()
 }

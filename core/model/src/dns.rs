@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::mdns::{self, MdnsEndpoint};
@@ -23,13 +24,16 @@ pub const LAN_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0,
 /// Docker's resolver, which has the same address in every container.
 pub const DOCKER_RESOLVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
-/// The DNS server's port in a Docker container. It is above the ephemeral range, and leaves port 53 to the container.
+/// The DNS server's port in a container. It is above the ephemeral range, and leaves port 53 to the container.
 pub const REDIRECT_PORT: u16 = 61053;
 
-/// The mark of the DNS server's sockets in a Docker container.
+/// The address of the DNS server's listener in a Podman container.
+pub const PODMAN_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), REDIRECT_PORT);
+
+/// The mark of the DNS server's sockets in a container.
 pub const REDIRECT_MARK: u32 = 53;
 
-/// The interval at which the DNS server shows a Docker container's rules that it is working.
+/// The interval at which the DNS server shows a container's rules that it is working.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How likely an endpoint is to serve clients, from best to worst. A name resolves to the best endpoints that have it.
@@ -135,6 +139,22 @@ pub struct LocalDnsEndpoint {
     pub redirect: Redirect,
     /// The only servers to which network policies let the endpoint's queries be forwarded, or `None` for any.
     pub upstreams: Option<Vec<RangeInclusive<IpAddr>>>,
+    /// The bridges that the endpoint's Podman container may be on, in the order in which to try them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bridges: Vec<PodmanBridge>,
+    /// Whether the endpoint's container is rootless and also on one of Podman's own networks.
+    pub has_rootless_bridge: bool,
+}
+
+/// A subnet of one of Podman's own bridges, on which aardvark-dns resolves the names of containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodmanBridge {
+    /// The address at which aardvark-dns listens.
+    pub gateway: IpAddr,
+    /// The subnet of the bridge's containers.
+    pub subnet: IpNet,
+    /// Whether the bridge is internal, in which case aardvark-dns forwards no queries for it.
+    pub internal: bool,
 }
 
 /// The queries that the DNS server takes over from Docker's resolver.
@@ -189,7 +209,7 @@ pub struct DockerAttachment {
 /// An address on which the DNS server accepts queries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DnsListener {
-    /// The network served, or `None` for a listener in a Docker container or on a host address.
+    /// The network served, or `None` for a listener in a container or on a host address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// Whether the network is internal, in which case external names are not resolved.
@@ -198,7 +218,7 @@ pub struct DnsListener {
     /// The socket's namespace, which changes if the network's namespace is re-created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<NamespaceId>,
-    /// For a listener in a Docker container, the name of the file on which Docker has mounted the namespace.
+    /// For a listener in a container, the name of the file on which the runtime has mounted the namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
     /// The address, for UDP and for TCP.
@@ -210,6 +230,11 @@ impl DnsListener {
     /// socket, and a Unix socket over which the daemon relays the frames of the host's own responder.
     pub fn is_mdns(&self) -> bool {
         self.network.is_some() && self.address.ip() == mdns::GROUP_IPV4
+    }
+
+    /// Returns whether this is a listener in a Podman container.
+    pub fn is_in_podman(&self) -> bool {
+        self.sandbox.is_some() && self.address == PODMAN_LISTENER
     }
 
     /// Returns whether devices that are not endpoints can reach this network listener. On an IPv4 LAN, the kernel
@@ -230,7 +255,7 @@ pub enum DnsUpdate {
     EndpointGone(EndpointId),
     /// The Docker container with this ID was added, changed or removed.
     DockerContainer(String, Option<DockerContainer>),
-    /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them. In a Docker
+    /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them. In a
     /// container, it also has an unconnected TCP socket and the directory of its `sandbox` file.
     Listener(DnsListener),
     /// A listener was removed, and its sockets must be closed.

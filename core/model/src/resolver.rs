@@ -27,6 +27,9 @@ impl Resolver {
     /// keeps wildcard records and unreachable upstream servers from affecting short names.
     pub const SEARCH_DOMAIN: &str = "dns.trunkline";
 
+    /// The search domain of Podman's own bridges, whose names aardvark-dns resolves.
+    pub const PODMAN_DOMAIN: &str = "dns.podman";
+
     /// Returns whether the networks provide no DNS settings.
     pub fn is_empty(&self) -> bool {
         self.servers.is_empty() && self.search.is_empty()

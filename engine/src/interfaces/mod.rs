@@ -11,6 +11,7 @@ pub(crate) mod lan;
 pub(crate) mod links;
 pub(crate) mod mac_filter;
 pub(crate) mod namespaces;
+pub(crate) mod podman_files;
 pub(crate) mod protect;
 pub(crate) mod sandbox;
 pub(crate) mod test_link;

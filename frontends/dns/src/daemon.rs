@@ -184,6 +184,10 @@ fn apply_update(
             if let Some(initial_sync) = initial_sync {
                 initial_sync.endpoints.insert(endpoint.id.clone());
             }
+            // A Podman container gets a new table when Podman has a new bridge, and that table has seen no heartbeat.
+            if let Some(container) = endpoint.sandbox.as_ref().and_then(|id| service.listeners.podman_container(id)) {
+                container.sandbox.send_heartbeat();
+            }
             service.table_mut().put(endpoint);
         }
         DnsUpdate::EndpointGone(id) => service.table_mut().remove(&id),

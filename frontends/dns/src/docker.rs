@@ -4,16 +4,12 @@
 //! `--dns` or only internal networks. If a policy restricts the container's upstream servers, Docker gets none at all.
 
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use dns_core::{Client, Outcome, Overrides, Owner, Query, Records, Reply, address_response, outcome};
-use model::dns::{DOCKER_RESOLVER, DnsEndpoint, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
-use rustix::fs::{AtFlags, statat};
-use rustix::net::{SendFlags, sendto};
-use tokio::net::UdpSocket;
+use model::dns::{DOCKER_RESOLVER, DnsEndpoint, DnsListener, Redirect};
 use tokio::time::{sleep, timeout};
 
 use crate::exchange::Target;
@@ -50,9 +46,6 @@ enum Action {
 /// The server's side of one Docker container.
 pub(crate) struct Container {
     listener: Arc<DnsListener>,
-    /// The directory in which Docker mounts namespaces.
-    directory: OwnedFd,
-    socket: Arc<UdpSocket>,
     relay: Arc<Relay>,
     /// The state of the servers as seen from this container, which has its own routes and firewall.
     health: Arc<Health>,
@@ -62,52 +55,14 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    /// Starts the redirect. The daemon lets the container start as soon as the listener is open.
-    pub(crate) fn new(
-        listener: &DnsListener,
-        directory: OwnedFd,
-        udp: &Arc<UdpSocket>,
-        relay: &Arc<Relay>,
-    ) -> Arc<Self> {
-        let container = Self {
-            listener: Arc::new(listener.clone()),
-            directory,
-            socket: Arc::clone(udp),
+    pub(crate) fn new(listener: &Arc<DnsListener>, relay: &Arc<Relay>) -> Self {
+        Self {
+            listener: Arc::clone(listener),
             relay: Arc::clone(relay),
             health: Arc::default(),
             is_docker_silent: false.into(),
             first_query: OnceLock::new(),
-        };
-        container.send_heartbeat();
-        Arc::new(container)
-    }
-
-    /// Keeps the redirect active while the container exists, and then closes the listener. The sockets keep the
-    /// namespace alive, so this must not depend on the daemon.
-    pub(crate) async fn watch(self: Arc<Self>, service: Arc<Service>) {
-        while self.is_mounted() {
-            self.send_heartbeat();
-            sleep(HEARTBEAT_INTERVAL).await;
         }
-        service.listeners.close(&self.listener);
-    }
-
-    fn is_mounted(&self) -> bool {
-        let Some(name) = &self.listener.sandbox else { return false };
-        let Some(id) = &self.listener.namespace else { return false };
-        let file = statat(&self.directory, name.as_str(), AtFlags::empty());
-        file.is_ok_and(|file| (file.st_dev, file.st_ino) == (id.device, id.inode))
-    }
-
-    fn send_heartbeat(&self) {
-        // The rule that records the heartbeat drops it, which makes the call fail.
-        let _ = sendto(&*self.socket, &[], SendFlags::empty(), &DOCKER_RESOLVER);
-    }
-
-    /// Returns whether to serve a UDP client. The socket is also on the container's networks, and must not answer
-    /// Docker or itself.
-    pub(crate) fn accepts_datagram(from: SocketAddr) -> bool {
-        from.ip().is_loopback() && ![DOCKER_RESOLVER.port(), REDIRECT_PORT].contains(&from.port())
     }
 
     /// Decides how to respond to a query.
@@ -150,10 +105,7 @@ impl Container {
             (Owner::Directory(addresses), _) => return answer(service, query, Some(addresses)),
             (Owner::Absent, _) => return answer(service, query, None),
             _ if self.redirects(service, |redirect| redirect.all) => {
-                return match service.respond(query, &self.listener, from.ip()) {
-                    Response::Ready(response) => response,
-                    Response::Pending(response) => response.await,
-                };
+                return service.respond(query, &self.listener, from.ip()).wait().await;
             }
             (Owner::Docker, _) | (_, Action::PassToDocker) => Action::PassToDocker,
             (Owner::Unknown, _) if self.docker_has_name(query).await => Action::PassToDocker,

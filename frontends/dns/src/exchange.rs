@@ -32,18 +32,15 @@ pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     /// Whether to prefer TCP.
     pub(crate) tcp: bool,
-    /// A second path, for a server in a local container. The relay of a Docker container is the first path.
+    /// A second path, for a server in a local container. The relay in a client's container is the first path.
     pub(crate) relay: Option<Arc<Relay>>,
 }
 
 impl Target {
     /// Sends `query` and returns the response, with the query's ID.
     pub(crate) async fn query(&self, query: &[u8]) -> io::Result<Vec<u8>> {
-        let mut response = if self.tcp { self.prefer_tcp(query).await? } else { self.over_udp(query).await? };
-        for (to, from) in response.iter_mut().zip(query).take(ID_BYTES) {
-            *to = *from;
-        }
-        Ok(response)
+        let response = if self.tcp { self.prefer_tcp(query).await? } else { self.over_udp(query).await? };
+        Ok(with_id_of(query, response))
     }
 
     async fn prefer_tcp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -104,6 +101,14 @@ async fn first_success<T>(
     }
 }
 
+/// Gives `response` the ID of `query`.
+pub(crate) fn with_id_of(query: &[u8], mut response: Vec<u8>) -> Vec<u8> {
+    for (to, from) in response.iter_mut().zip(query).take(ID_BYTES) {
+        *to = *from;
+    }
+    response
+}
+
 /// Copies `query` with a random ID, so that an attacker must guess both ID and port to spoof a response (RFC 5452).
 fn with_random_id(query: &[u8]) -> io::Result<Vec<u8>> {
     let number = getrandom::u32().map_err(io::Error::other)?;
@@ -144,7 +149,8 @@ async fn receive_response(socket: &UdpSocket, request: &[u8]) -> io::Result<Vec<
     }
 }
 
-async fn query_relay(relay: &Relay, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+/// Sends `query` only through `relay`, with a random ID.
+pub(crate) async fn query_relay(relay: &Relay, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     loop {
         let request = with_random_id(query)?;
         match relay.query(server, &request).await {

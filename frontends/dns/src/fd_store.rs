@@ -15,7 +15,7 @@ use sd_notify::NotifyState;
 pub(crate) struct Descriptors {
     pub(crate) udp: UdpSocket,
     pub(crate) tcp: TcpListener,
-    /// In a Docker container, the socket for outgoing TCP connections and the directory of the namespace's file.
+    /// In a container, the socket for outgoing TCP connections and the directory of the namespace's file.
     pub(crate) sandbox: Option<(OwnedFd, OwnedFd)>,
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dns_core::{MAX_QUERY_BYTES, Query, Rejected};
+use model::NamespaceId;
 use model::dns::{DnsListener, LAN_IPV4, LAN_IPV6};
 use parking_lot::Mutex;
 use tokio::net::{TcpStream, UdpSocket};
@@ -18,12 +19,12 @@ use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::backlog::{Backlog, Blocklist};
-use crate::docker::Container;
 use crate::fd_store::{self, Descriptors};
 use crate::quota::Permit;
 use crate::relay::Relay;
+use crate::sandbox::Sandbox;
 use crate::service::{Response, Service};
-use crate::{exchange, mdns};
+use crate::{docker, exchange, mdns, podman};
 
 /// Maximum number of datagrams that are read from a shared socket in one turn.
 const READS_PER_TURN: usize = 64;
@@ -38,8 +39,12 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The active listeners.
-#[derive(Debug, Default)]
-pub(crate) struct Listeners(Mutex<BTreeMap<DnsListener, Active>>);
+#[derive(Default)]
+pub(crate) struct Listeners {
+    active: Mutex<BTreeMap<DnsListener, Active>>,
+    /// The Podman containers that have a listener, by their namespace. Their queries also arrive on other listeners.
+    podman: Mutex<BTreeMap<NamespaceId, Arc<podman::Container>>>,
+}
 
 #[derive(Debug)]
 struct Active {
@@ -53,7 +58,7 @@ struct Active {
 struct Server {
     service: Arc<Service>,
     listener: Arc<DnsListener>,
-    container: Option<Arc<Container>>,
+    docker: Option<Arc<docker::Container>>,
 }
 
 impl Server {
@@ -66,9 +71,12 @@ impl Server {
     }
 
     fn respond(&self, query: &Arc<Query>, from: SocketAddr) -> Response {
-        let response = match &self.container {
+        let response = match &self.docker {
             Some(container) => container.respond(&self.service, query, from),
-            None => self.service.respond(query, &self.listener, from.ip()),
+            None => match podman::respond(&self.service, query, &self.listener, from.ip()) {
+                Some(response) => response,
+                None => self.service.respond(query, &self.listener, from.ip()),
+            },
         };
         mdns::lookup::extend(&self.service, query, &self.listener, from.ip(), response)
     }
@@ -76,29 +84,39 @@ impl Server {
 
 impl Listeners {
     pub(crate) fn contains(&self, listener: &DnsListener) -> bool {
-        self.0.lock().contains_key(listener)
+        self.active.lock().contains_key(listener)
     }
 
     pub(crate) fn list(&self) -> Vec<DnsListener> {
-        self.0.lock().keys().cloned().collect()
+        self.active.lock().keys().cloned().collect()
     }
 
     /// Returns a relay that can reach `server`, an endpoint on `network`.
     pub(crate) fn relay(&self, network: &str, server: IpAddr) -> Option<Arc<Relay>> {
         // Every endpoint on a LAN has a route to this address.
         let from: IpAddr = if server.is_ipv4() { LAN_IPV4.into() } else { LAN_IPV6.into() };
-        self.0
+        self.active
             .lock()
             .iter()
             .find(|(listener, _)| listener.network.as_deref() == Some(network) && listener.address.ip() == from)
             .map(|(_, active)| Arc::clone(&active.relay))
     }
 
+    /// Returns the Podman container in `namespace`, if it has a listener.
+    pub(crate) fn podman_container(&self, namespace: &NamespaceId) -> Option<Arc<podman::Container>> {
+        self.podman.lock().get(namespace).cloned()
+    }
+
     /// Stops a listener and removes its sockets from systemd's file descriptor store.
     pub(crate) fn close(&self, listener: &DnsListener) {
-        if let Some(Active { tasks, .. }) = self.0.lock().remove(listener) {
+        if let Some(Active { tasks, .. }) = self.active.lock().remove(listener) {
             for task in &tasks {
                 task.abort();
+            }
+            if listener.is_in_podman()
+                && let Some(namespace) = &listener.namespace
+            {
+                self.podman.lock().remove(namespace);
             }
             fd_store::remove(listener);
         }
@@ -121,31 +139,42 @@ pub(crate) fn open(
 
     let (outgoing, directory) = sandbox.unzip();
     let relay = Arc::new(Relay::new(Arc::clone(&udp), outgoing));
-    let container = directory.map(|directory| Container::new(listener, directory, &udp, &relay));
-    let server = Server { service: Arc::clone(service), listener: Arc::new(listener.clone()), container };
+    let listener = Arc::new(listener.clone());
+    let sandbox = directory.map(|directory| Sandbox::new(&listener, directory, &udp));
+    let mut server = Server { service: Arc::clone(service), listener: Arc::clone(&listener), docker: None };
+    if let (Some(sandbox), Some(namespace)) = (&sandbox, &listener.namespace) {
+        if listener.is_in_podman() {
+            let container = Arc::new(podman::Container::new(sandbox, &relay));
+            service.listeners.podman.lock().insert(namespace.clone(), container);
+        } else {
+            server.docker = Some(Arc::new(docker::Container::new(&listener, &relay)));
+        }
+    }
 
     // A task that closes the listener must find it.
-    let mut active = service.listeners.0.lock();
+    let mut active = service.listeners.active.lock();
     let mut tasks = Vec::new();
-    if let Some(container) = server.container.clone() {
-        tasks.push(runtime.spawn(container.watch(Arc::clone(service))).abort_handle());
+    if let Some(sandbox) = sandbox {
+        tasks.push(runtime.spawn(sandbox.watch(Arc::clone(service))).abort_handle());
         tasks.push(runtime.spawn(serve_own_udp(server.clone(), udp, Arc::clone(&relay))).abort_handle());
     } else {
         tasks.push(runtime.spawn(serve_shared_udp(server.clone(), udp, Arc::clone(&relay))).abort_handle());
     }
     tasks.push(runtime.spawn(serve_tcp(server, tcp)).abort_handle());
-    active.insert(listener.clone(), Active { tasks, relay });
+    active.insert(DnsListener::clone(&listener), Active { tasks, relay });
     Ok(())
 }
 
-/// Serves a socket in a Docker container. A flood fills only that container's own buffer.
+/// Serves a socket in a container. A flood fills only that container's own buffer.
 async fn serve_own_udp(server: Server, socket: Arc<UdpSocket>, relay: Arc<Relay>) {
     let mut buffer = [0; MAX_QUERY_BYTES];
     loop {
         match socket.recv_from(&mut buffer).await {
             Ok((length, from)) => {
+                // The socket in a Podman container has both address families.
+                let from = SocketAddr::new(from.ip().to_canonical(), from.port());
                 let was_relayed = relay.deliver(from, &buffer[..length]);
-                if !was_relayed && Container::accepts_datagram(from) {
+                if !was_relayed && Sandbox::accepts_datagram(from) {
                     serve_datagram(&server, &socket, &buffer[..length], from).await;
                 }
                 yield_now().await;
@@ -286,11 +315,7 @@ async fn serve_connection(server: &Server, mut stream: TcpStream, from: SocketAd
         };
         drop((turn, message));
 
-        let response = match response {
-            Response::Ready(response) => response,
-            Response::Pending(forwarded) => forwarded.await,
-        };
-        let Some(response) = response else { return Ok(()) };
+        let Some(response) = response.wait().await else { return Ok(()) };
         timeout(TCP_TIMEOUT, exchange::send(&mut stream, &response)).await??;
     }
 }

@@ -1,8 +1,8 @@
 //! Queries an upstream server from a listener's namespace.
 //!
 //! The host cannot reach a server in a local macvlan or ipvlan container, such as Pi-hole, or the resolver in a Docker
-//! container. This process cannot open more sockets in the listener's namespace, so the queries share its UDP socket
-//! and are distinguished by their IDs.
+//! container, and aardvark-dns answers only a container's own address. This process cannot open more sockets in the
+//! listener's namespace, so the queries share its UDP socket and are distinguished by their IDs.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,7 +23,7 @@ type Key = (SocketAddr, [u8; 2]);
 #[derive(Debug)]
 pub(crate) struct Relay {
     socket: Arc<UdpSocket>,
-    /// In a Docker container, the one socket that all TCP connections take turns to use.
+    /// In a container, the one socket that all TCP connections take turns to use.
     pub(crate) tcp: Option<tokio::sync::Mutex<OwnedFd>>,
     pending: Mutex<HashMap<Key, Pending>>,
 }

@@ -39,6 +39,16 @@ pub(crate) enum Response {
     Pending(Pin<Box<dyn Future<Output = Option<Vec<u8>>> + Send>>),
 }
 
+impl Response {
+    /// Returns the message, after asking other servers if that is necessary.
+    pub(crate) async fn wait(self) -> Option<Vec<u8>> {
+        match self {
+            Self::Ready(response) => response,
+            Self::Pending(response) => response.await,
+        }
+    }
+}
+
 /// The DNS server's shared state.
 pub(crate) struct Service {
     pub(crate) domain: Domain,
@@ -95,13 +105,15 @@ impl Service {
         self.table.write()
     }
 
+    /// Looks up a query that was received on `listener` in Trunkline's records.
+    pub(crate) fn reply(&self, query: &Query, listener: &DnsListener, from: IpAddr) -> Reply {
+        let table = self.table();
+        dns_core::reply(&table, &self.domain, query, client(&table, listener, from))
+    }
+
     /// Decides how to respond to a query received on `listener`.
     pub(crate) fn respond(self: &Arc<Self>, query: &Arc<Query>, listener: &Arc<DnsListener>, from: IpAddr) -> Response {
-        let table = self.table();
-        let reply = dns_core::reply(&table, &self.domain, query, client(&table, listener, from));
-        drop(table);
-
-        match reply {
+        match self.reply(query, listener, from) {
             Reply::Answer(response) => Response::Ready(Some(self.answer(response))),
             Reply::Drop => {
                 self.stats.count_local(None);

@@ -80,7 +80,7 @@ impl Upstream {
         }
 
         let defaults = if configured.is_empty() { host.servers.clone() } else { configured };
-        match leases.iter().find(|lease| !lease.servers.is_empty() && is_in_search_domains(name, lease)) {
+        match leases.iter().find(|lease| is_served_by(name, lease)) {
             Some(lease) => [leased_servers(lease), defaults],
             None => {
                 let leased = leases.iter().copied().flat_map(leased_servers);
@@ -92,6 +92,11 @@ impl Upstream {
 
 fn leased_servers(lease: &Resolver) -> Vec<SocketAddr> {
     lease.servers.iter().map(|ip| SocketAddr::new(*ip, PORT)).collect()
+}
+
+/// Returns whether `lease` has DNS servers, and a search domain that contains the lowercase `name`.
+pub(crate) fn is_served_by(name: &str, lease: &Resolver) -> bool {
+    !lease.servers.is_empty() && is_in_search_domains(name, lease)
 }
 
 fn is_in_search_domains(name: &str, lease: &Resolver) -> bool {

@@ -22,6 +22,7 @@ pub mod host_access;
 pub mod lan_access;
 pub mod mss_clamp;
 pub mod multicast;
+pub mod podman_dns;
 pub mod ports;
 pub mod replies;
 pub mod sandbox;

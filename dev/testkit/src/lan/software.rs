@@ -59,13 +59,18 @@ impl Machine<'_> {
     ///
     /// It has BusyBox, and the machine's `programs` with their libraries. `script` must not contain single quotes.
     pub fn import_image(&self, name: &str, programs: &[&str], script: &str) -> Result<(), Error> {
+        self.import_image_into("docker", name, programs, script)
+    }
+
+    /// Works like [`Self::import_image`] for `runtime`, which is `docker` or `podman`.
+    pub fn import_image_into(&self, runtime: &str, name: &str, programs: &[&str], script: &str) -> Result<(), Error> {
         let mut steps = vec![CREATE_IMAGE_ROOT.to_owned()];
         for program in programs {
             let libraries = format!("$(ldd {program} | grep -o '/[^ ]*')");
             steps.push(format!("cp --parents -L /etc/passwd /etc/group {program} {libraries} ."));
         }
         steps.push(format!("echo 'trap exit TERM; {script} & wait' > start"));
-        steps.push(format!(r#"tar -c . | docker import --change 'ENTRYPOINT ["/bin/sh", "/start"]' - {name}"#));
+        steps.push(format!(r#"tar -c . | {runtime} import --change 'ENTRYPOINT ["/bin/sh", "/start"]' - {name}"#));
         self.ok(&steps.join(" && ")).map(drop)
     }
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use kernel::KernelEvent;
 use model::view::{EndpointView, Finding};
 use model::{Endpoint, Network};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::Manager;
-use crate::managers::dns::{DnsManager, server_link};
+use crate::managers::dns::{DnsManager, podman, server_link};
+use crate::managers::{Manager, Repair};
 use crate::nftables::Owner;
 
 impl Manager for DnsManager {
@@ -37,7 +38,10 @@ impl Manager for DnsManager {
     }
 
     /// Holds the attach until the container's name resolves and its DNS server is listening.
-    fn on_attached(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) {
+    fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        if podman::is_podmans(endpoint) {
+            self.sync_redirect(cx, &endpoint.id);
+        }
         if self.serves(network) {
             self.await_confirmation(cx.changes.cursor());
         }
@@ -81,6 +85,13 @@ impl Manager for DnsManager {
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         server_link::reconcile_dns_link(cx, network)
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        if let KernelEvent::SandboxChanged(namespace) = event {
+            self.follow_sandbox(cx, namespace);
+        }
+        Vec::new()
     }
 
     fn reconcile(&self, cx: &Context) {

@@ -6,6 +6,7 @@ pub(crate) mod findings;
 mod hooks;
 pub(crate) mod mdns;
 pub(crate) mod names;
+mod podman;
 mod presence;
 mod records;
 mod redirect;

@@ -1,21 +1,23 @@
-//! Puts the DNS server in front of Docker's resolver, because a plugin cannot choose a container's DNS servers.
+//! Puts the DNS server in front of Docker's resolver and of Podman's aardvark-dns, because a plugin can neither replace
+//! those servers nor choose their order.
 //!
 //! Each container that needs it gets a table and a listener. Lookups work without them, so a failure never rejects an
 //! attach. See `design/dns.md`.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use kernel::{Netns, SandboxPath};
-use model::dns::{DOCKER_RESOLVER, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
+use model::dns::{DOCKER_RESOLVER, DnsListener, HEARTBEAT_INTERVAL, PODMAN_LISTENER, REDIRECT_PORT, Redirect};
 use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode, NamespaceId, Network, Subject};
-use plan::nft::{Table, docker_dns};
+use plan::nft::{Table, docker_dns, podman_dns};
 
 use crate::context::Context;
+use crate::managers::dns::podman::OtherNetworks;
 use crate::managers::dns::{DnsManager, is_internal};
 use crate::nftables::Owner;
 use crate::registry::Registry;
@@ -29,12 +31,25 @@ const POLL_TIME: Duration = Duration::from_secs(30);
 /// The number of address ranges that fit into an update for the DNS server. Servers in further ranges are not used.
 const MAX_UPSTREAM_RANGES: usize = 64;
 
-/// The Docker endpoints whose containers' lookups are redirected, or are about to be.
+/// The endpoints whose containers' lookups are redirected, or are about to be.
 #[derive(Default)]
 pub(super) struct Redirects {
     sandboxes: BTreeMap<EndpointId, SandboxPath>,
+    /// The other networks of Podman's containers. There is no entry for an endpoint whose container has none.
+    other_networks: BTreeMap<EndpointId, OtherNetworks>,
     /// The endpoints for the background thread, each with the time at which it gives up.
     pending: BTreeMap<EndpointId, Instant>,
+}
+
+impl Redirects {
+    /// Returns the address of the listener in the container of an endpoint.
+    fn listen_address(&self, id: &EndpointId) -> SocketAddr {
+        if self.other_networks.contains_key(id) {
+            PODMAN_LISTENER
+        } else {
+            (DOCKER_RESOLVER.ip(), REDIRECT_PORT).into()
+        }
+    }
 }
 
 impl DnsManager {
@@ -98,13 +113,16 @@ impl DnsManager {
                 ids.push(id);
             }
 
+            if let Some(podman) = ids.iter().find_map(|id| redirects.other_networks.get(*id)) {
+                return podman_dns::container(&podman.bridges);
+            }
             let is_closed = ids.iter().any(|id| self.redirects_all(&registry, id));
             Table { is_needed: !ids.is_empty(), ..docker_dns::container(is_closed) }
         });
 
         // Audits retry after a failure, and `check` reports it.
         if let Err(error) = result {
-            tracing::debug!(%error, "failed to update the redirect of Docker's DNS queries");
+            tracing::debug!(%error, "failed to update the redirect of a container's DNS queries");
         }
     }
 
@@ -162,12 +180,14 @@ impl DnsManager {
 
     /// Adds or removes the redirect of an endpoint, which may be gone. Returns `false` if its namespace is missing.
     pub(super) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
-        let has_server = self.subscribers.lock().is_expected;
-        let redirect = self.redirect_of(&cx.registry.lock(), id).unwrap_or_default();
-        let found = cx.registry.lock().endpoint_with_network(id);
-        let needs_help = found.is_some_and(|(network, endpoint)| resolver_needs_help(&network, &endpoint, redirect));
-        let is_needed = redirect.all || (has_server && (redirect.names || needs_help));
-        let path = if is_needed { joined_path(cx, id) } else { None };
+        let known_networks = self.other_networks(id);
+        let other_networks = self.find_other_networks(cx, id);
+        let path = if other_networks.bridges.is_empty() {
+            self.docker_path(cx, id)
+        } else {
+            self.redirects.lock().other_networks.insert(id.clone(), other_networks.clone());
+            attached_path(cx, id)
+        };
         let sandbox = match &path {
             Some(path) => sandbox_at(cx, path.clone()),
             None => None,
@@ -181,13 +201,19 @@ impl DnsManager {
         let (previous, current) = {
             // The endpoint's lock is not held, so its teardown may have run in the meantime.
             let registry = cx.registry.lock();
-            let sandboxes = &mut self.redirects.lock().sandboxes;
-            let current = if registry.endpoints.contains_key(id) { sandbox.clone() } else { None };
-            let previous = sandboxes.remove(id);
+            let mut redirects = self.redirects.lock();
+            let exists = registry.endpoints.contains_key(id);
+            let current = if exists { sandbox.clone() } else { None };
+            let previous = redirects.sandboxes.remove(id);
             if let Some(sandbox) = &current {
-                sandboxes.insert(id.clone(), sandbox.clone());
+                redirects.sandboxes.insert(id.clone(), sandbox.clone());
             }
-            if previous != current && registry.endpoints.contains_key(id) {
+            if exists && other_networks != OtherNetworks::default() {
+                redirects.other_networks.insert(id.clone(), other_networks.clone());
+            } else {
+                redirects.other_networks.remove(id);
+            }
+            if exists && (previous != current || known_networks != other_networks) {
                 registry.endpoints.republish(id);
             }
             (previous, current)
@@ -203,14 +229,30 @@ impl DnsManager {
         path.is_none() || sandbox.is_some()
     }
 
+    /// Returns the path of a Docker endpoint's sandbox, if the DNS server must be in front of Docker's resolver there.
+    fn docker_path(&self, cx: &Context, id: &EndpointId) -> Option<PathBuf> {
+        let has_server = self.subscribers.lock().is_expected;
+        let redirect = self.redirect_of(&cx.registry.lock(), id)?;
+        let found = cx.registry.lock().endpoint_with_network(id);
+        let needs_help = found.is_some_and(|(network, endpoint)| resolver_needs_help(&network, &endpoint, redirect));
+        let is_needed = redirect.all || (has_server && (redirect.names || needs_help));
+        if is_needed { joined_path(cx, id) } else { None }
+    }
+
+    /// Returns the other networks of an endpoint's container, if it is Podman's.
+    pub(super) fn other_networks(&self, id: &EndpointId) -> OtherNetworks {
+        self.redirects.lock().other_networks.get(id).cloned().unwrap_or_default()
+    }
+
     /// Returns the namespace of an endpoint's container, if its lookups are redirected.
     pub(super) fn redirected_sandbox(&self, id: &EndpointId) -> Option<NamespaceId> {
         Some(self.redirects.lock().sandboxes.get(id)?.id.clone())
     }
 
-    /// Returns the listeners in Docker's containers. One may be listed for each of a container's endpoints.
+    /// Returns the listeners in containers. One may be listed for each of a container's endpoints.
     pub(super) fn redirect_listeners(&self) -> Vec<(DnsListener, Netns)> {
-        self.redirects.lock().sandboxes.values().filter_map(listener_in).collect()
+        let redirects = self.redirects.lock();
+        redirects.sandboxes.iter().filter_map(|(id, at)| listener_in(at, redirects.listen_address(id))).collect()
     }
 
     /// Reports the containers whose table is damaged, or whose lookups a connected DNS server does not get.
@@ -226,8 +268,9 @@ impl DnsManager {
             }
 
             if problems.is_empty() && self.is_silent_in(cx, &sandbox) {
+                let runtime = if endpoint.is_docker() { "Docker" } else { "Podman" };
                 let message = format!(
-                    "trunkline-dns does not answer in the container, so only Docker resolves its names; hint: \
+                    "trunkline-dns does not answer in the container, so only {runtime} resolves its names; hint: \
                      restart trunkline-dns, and check that the container does not use port {REDIRECT_PORT}"
                 );
                 findings.push(findings::endpoint_finding(FindingCode::DnsRedirectBroken, endpoint, message));
@@ -253,14 +296,14 @@ fn resolver_needs_help(network: &Network, endpoint: &Endpoint, redirect: Redirec
     network.settings.dhcp || (redirect.forward && lacks_gateway)
 }
 
-fn listener_in(sandbox: &SandboxPath) -> Option<(DnsListener, Netns)> {
+fn listener_in(sandbox: &SandboxPath, address: SocketAddr) -> Option<(DnsListener, Netns)> {
     let name = sandbox.path.file_name()?.to_str()?;
     let listener = DnsListener {
         network: None,
         internal: false,
         namespace: Some(sandbox.id.clone()),
         sandbox: Some(name.to_owned()),
-        address: (DOCKER_RESOLVER.ip(), REDIRECT_PORT).into(),
+        address,
     };
     Some((listener, Netns::Sandbox(sandbox.clone())))
 }
@@ -269,6 +312,11 @@ fn listener_in(sandbox: &SandboxPath) -> Option<(DnsListener, Netns)> {
 fn joined_path(cx: &Context, id: &EndpointId) -> Option<PathBuf> {
     let (_, _, handoff) = persist::find_handoff(cx, id)?;
     handoff.sandbox
+}
+
+/// Returns the path of the sandbox that an endpoint's interface is in.
+fn attached_path(cx: &Context, id: &EndpointId) -> Option<PathBuf> {
+    Some(cx.registry.lock().endpoints.get(id)?.attachment.path.clone())
 }
 
 fn sandbox_at(cx: &Context, path: PathBuf) -> Option<SandboxPath> {

@@ -13,7 +13,7 @@ use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, Settings
 
 use crate::context::Context;
 use crate::interfaces::{namespaces, sandbox};
-use crate::managers::dns::{DnsManager, names};
+use crate::managers::dns::{DnsManager, names, podman};
 use crate::registry::change::Change;
 use crate::registry::{Registry, trust};
 
@@ -45,8 +45,11 @@ impl DnsSubscriber {
         manager.save_presence(cx);
 
         // Containers that started before the host's first DNS server have no redirect yet.
-        let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
-        manager.schedule_redirects(handoffs);
+        let registry = cx.registry.lock();
+        let mut ids: Vec<EndpointId> = registry.runtimes.handoffs.keys().cloned().collect();
+        ids.extend(registry.endpoints.values().filter(|found| podman::is_podmans(found)).map(|found| found.id.clone()));
+        drop(registry);
+        manager.schedule_redirects(ids);
 
         Self {
             manager: Arc::clone(manager),

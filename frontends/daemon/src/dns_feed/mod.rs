@@ -173,7 +173,7 @@ fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscri
         }
 
         // Send listeners before records, because a container can send queries as soon as it starts.
-        sync_listeners(stream, source, &subscriber, &mut sent, &mut warned)?;
+        sync_listeners(stream, source, &subscriber, &mut sent, &mut warned, batches == 0)?;
         for update in &updates {
             send(stream, update, &[])?;
         }
@@ -205,6 +205,7 @@ fn sync_listeners(
     subscriber: &DnsSubscriber,
     sent: &mut BTreeSet<DnsListener>,
     warned: &mut BTreeSet<SocketAddr>,
+    is_snapshot: bool,
 ) -> io::Result<()> {
     let host_addresses = source.host_addresses.iter().map(|at| (host_listener(*at), Netns::Host));
     let now: Vec<(DnsListener, Netns)> = host_addresses.chain(subscriber.listeners()).collect();
@@ -224,8 +225,11 @@ fn sync_listeners(
         let update = DnsUpdate::Listener(listener.clone());
         match open_sockets(source, subscriber, &listener, &netns) {
             Ok(descriptors) => send(stream, &update, &Vec::from_iter(descriptors.iter().map(AsFd::as_fd)))?,
-            // Usually, the DNS server still holds this socket from before the daemon restarted.
-            Err(error) if error.kind() == ErrorKind::AddrInUse => send(stream, &update, &[])?,
+            // Usually, the DNS server still holds this socket from before the daemon restarted. Later, a
+            // container's port is in use only until the server has finished the queries on a listener that it closed.
+            Err(error) if error.kind() == ErrorKind::AddrInUse && (is_snapshot || listener.sandbox.is_none()) => {
+                send(stream, &update, &[])?;
+            }
             Err(error) => {
                 // Retry on the next call: the namespace may be shutting down, or the host address may not be assigned
                 // yet.

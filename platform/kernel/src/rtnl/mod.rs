@@ -571,6 +571,6 @@ impl Kernel for Rtnl {
             Some(sandbox) if listener.sandbox.is_some() => Some(crate::namespace::open_directory(&sandbox.path)?),
             _ => None,
         };
-        self.within(netns, || Ok(dns_sockets::open(listener.address, directory))).map_err(std::io::Error::other)?
+        self.within(netns, || Ok(dns_sockets::open(listener, directory))).map_err(std::io::Error::other)?
     }
 }

@@ -3,6 +3,7 @@
 mod attacks;
 mod docker;
 pub(crate) mod fixture;
+mod podman;
 mod resolv_conf;
 mod upstreams;
 

@@ -9,6 +9,7 @@ mod expose;
 mod guides;
 mod lan;
 mod markdown;
+mod podman;
 mod policy;
 mod policy_recipes;
 mod popular;

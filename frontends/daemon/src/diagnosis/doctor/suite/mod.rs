@@ -1,5 +1,6 @@
 //! The tests. To add one, write a file that defines a `TEST`, and list it in [`STAGES`].
 
+mod bridge_names;
 mod configuration;
 pub(super) mod containers;
 mod dhcp_server;
@@ -64,7 +65,10 @@ pub(super) const STAGES: [Stage; 6] = [
         5,
         &[&gateway_traffic::TEST, &host_access::TEST, &egress::TEST, &overlay::TEST, &own_name::TEST, &mdns::TEST],
     ),
-    Stage::by(6, &[&service::TEST, &project_names::TEST, &upstream::TEST, &dhcp_server::TEST, &risks::TEST]),
+    Stage::by(
+        6,
+        &[&service::TEST, &project_names::TEST, &bridge_names::TEST, &upstream::TEST, &dhcp_server::TEST, &risks::TEST],
+    ),
 ];
 
 /// Tests that run at the same time.

@@ -1,0 +1,115 @@
+//! Asks aardvark-dns whether a name belongs to a container on one of Podman's own bridges.
+//!
+//! aardvark-dns forwards the names that it does not know, except those in its own domain. A query in that domain
+//! therefore gets an immediate answer that comes only from the bridges (`process_message` in its `src/dns/coredns.rs`).
+
+use hickory_proto::op::{self, Message, MessageType, OpCode, ResponseCode};
+use hickory_proto::rr::RecordType;
+use model::Resolver;
+
+use crate::message::{answers, dns_name};
+use crate::scope::Lookup;
+use crate::{Outcome, Query, answered_addresses, outcome};
+
+/// Returns whether `query` asks for a name that only aardvark-dns can have.
+pub fn is_bridge_name(query: &Query) -> bool {
+    query.name().is_some_and(|name| strip_domain(name, Resolver::PODMAN_DOMAIN).is_some())
+}
+
+/// Returns whether `query` is a reverse lookup.
+pub fn is_reverse(query: &Query) -> bool {
+    query.question.query_type == RecordType::PTR
+}
+
+/// Builds the query that asks aardvark-dns for the container that `query` could mean. Returns `None` if no container
+/// can have such a name.
+pub fn bridge_query(query: &Query) -> Option<Vec<u8>> {
+    let name = dns_name(&format!("{}.{}", container_name(query.name()?), Resolver::PODMAN_DOMAIN))?;
+    let kind = if query.question.query_type == RecordType::AAAA { RecordType::AAAA } else { RecordType::A };
+
+    let mut message = Message::new(0, MessageType::Query, OpCode::Query);
+    // aardvark-dns copies this flag to RA, without which its empty answers would look like failures.
+    message.metadata.recursion_desired = true;
+    message.add_query(op::Query::query(name, kind));
+    message.to_vec().ok()
+}
+
+/// Builds the response to `query` from aardvark-dns's `response` to [`bridge_query`]. Returns `None` if the name is not
+/// that of a container on the bridges.
+pub fn bridge_answer(query: &Query, response: &[u8]) -> Option<Vec<u8>> {
+    if !matches!(outcome(response), Outcome::Answer | Outcome::NoData | Outcome::Truncated) {
+        return None;
+    }
+
+    let name = query.name()?;
+    let addresses = answered_addresses(response);
+    let found = match strip_domain(name, Resolver::SEARCH_DOMAIN) {
+        // As for Trunkline's own names, the alias keeps a resolver from trying its next search domain.
+        Some(short) => Lookup::Alias(short.to_owned(), addresses),
+        None if query.asks_for_addresses() || is_bridge_name(query) => Lookup::Addresses(addresses),
+        // An alias can be a public name, whose other records come from an upstream server.
+        None => return None,
+    };
+    query.encode_response(ResponseCode::NoError, answers(&query.question, found))
+}
+
+/// Builds a response that makes a resolver ask its next server.
+pub fn refusal(query: &Query) -> Option<Vec<u8>> {
+    query.encode_response(ResponseCode::Refused, Vec::new())
+}
+
+/// Returns `name` without the search domain of Podman or Trunkline.
+fn container_name(name: &str) -> &str {
+    let domains = [Resolver::PODMAN_DOMAIN, Resolver::SEARCH_DOMAIN];
+    domains.into_iter().find_map(|domain| strip_domain(name, domain)).unwrap_or(name)
+}
+
+fn strip_domain<'n>(name: &'n str, domain: &str) -> Option<&'n str> {
+    name.strip_suffix(domain)?.strip_suffix('.')
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+    use crate::address_response;
+
+    fn query(name: &str, kind: RecordType) -> Query {
+        let mut message = Message::new(7, MessageType::Query, OpCode::Query);
+        message.metadata.recursion_desired = true;
+        message.add_query(op::Query::query(dns_name(name).unwrap(), kind));
+        Query::parse(&message.to_vec().unwrap(), false).unwrap()
+    }
+
+    /// Returns the response for the client if the bridge's only container is `db`, which has an IPv4 address.
+    fn ask(name: &str, kind: RecordType) -> Option<Message> {
+        let query = query(name, kind);
+        let asked = Query::parse(&bridge_query(&query)?, false).unwrap();
+        let addresses = (asked.name() == Some("db.dns.podman")).then(|| vec![IpAddr::from([10, 89, 0, 2])]);
+        let response = bridge_answer(&query, &address_response(&asked, addresses).unwrap())?;
+        Some(Message::from_vec(&response).unwrap())
+    }
+
+    #[test]
+    fn container_is_found_under_each_search_domain() {
+        for name in ["db", "DB", "db.dns.podman", "db.dns.trunkline"] {
+            let answers = ask(name, RecordType::A).unwrap().answers;
+            assert_eq!(answers.last().unwrap().data.ip_addr(), Some([10, 89, 0, 2].into()), "{name}");
+        }
+        assert!(ask("web.dns.trunkline", RecordType::A).is_none());
+        assert!(ask("db.example.com", RecordType::A).is_none());
+    }
+
+    #[test]
+    fn missing_address_family_ends_the_search() {
+        assert_eq!(ask("db.dns.trunkline", RecordType::AAAA).unwrap().answers.len(), 1);
+        assert_eq!(ask("db", RecordType::AAAA).unwrap().answers.len(), 0);
+    }
+
+    #[test]
+    fn other_record_types_are_left_to_upstream_servers() {
+        assert!(ask("db", RecordType::MX).is_none());
+        assert!(ask("db.dns.podman", RecordType::MX).is_some());
+    }
+}

@@ -1,0 +1,177 @@
+//! Tests a Podman container that is on a Trunkline network and on one of Podman's own bridges, with aardvark-dns.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use rustix::process::{Pid, Signal, kill_process};
+use testkit::{DnsServer, Host, Podman, Switch, TestDaemon, until, until_eq};
+
+use super::fixture::{Behavior, Upstream};
+use super::parse_answer;
+use crate::fixtures::{advice, bin_dir};
+
+const LAN: &str = "-o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 --ip-range 192.168.1.128/25 lan";
+
+/// A host with Podman and the DNS server, on a LAN whose router gives public names the address 203.0.113.1.
+struct Fixture<'h> {
+    daemon: TestDaemon<'h>,
+    podman: Podman<'h>,
+    server: Option<DnsServer<'h>>,
+}
+
+impl<'h> Fixture<'h> {
+    /// Creates the network `lan`, and the dual-stack bridge `back` with a container called `db` at 10.89.0.2.
+    fn start(daemon: TestDaemon<'h>, podman: Podman<'h>) -> Self {
+        let server = Some(DnsServer::start(&daemon, &[]).unwrap());
+        daemon.ok(format!("network create {LAN}").split(' ')).unwrap();
+        let fixture = Self { daemon, podman, server };
+        fixture.ok("network create -d trunkline-macvlan -o network=lan lan");
+        fixture.ok("network create --subnet 10.89.0.0/24 --subnet fd00:89::/64 back");
+        fixture.run("db", "--network back:ip=10.89.0.2,ip=fd00:89::2,alias=db.example.test");
+        fixture
+    }
+
+    fn ok(&self, line: &str) -> String {
+        self.podman.ok(line).unwrap_or_else(|error| panic!("{error}\n{}", self.daemon.log()))
+    }
+
+    fn run(&self, name: &str, options: &str) {
+        self.ok(&format!("run -d --name {name} {options} busybox sleep 100000"));
+    }
+
+    /// Asks `server` from the network namespace of `container`. Returns the record data, or else the response code.
+    fn dig(&self, container: &str, server: &str, question: &str) -> String {
+        let pid = self.ok(&format!("inspect -f {{{{.State.Pid}}}} {container}"));
+        let line = format!("--net --target {pid} dig +tries=1 +time=3 @{server} {question}");
+        parse_answer(&self.daemon.host().output("nsenter", line.split(' ')).unwrap())
+    }
+
+    /// Asserts that each of the container's DNS `servers` gives the expected answers.
+    fn assert_answers(&self, container: &str, servers: &[&str], answers: &[(&str, &str)]) {
+        for server in servers {
+            for (question, expected) in answers {
+                assert_eq!(self.dig(container, server, question), *expected, "{question} at {server}");
+            }
+        }
+    }
+}
+
+/// Returns a switch, a host, and a router with its DNS server.
+fn lan() -> (Switch, Host, Host, Upstream) {
+    let switch = Switch::plain().unwrap();
+    let host = Host::joined("host", &switch, "192.168.1.10/24").unwrap();
+    host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
+    let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
+    let upstream = Upstream::start(&router, "192.168.1.1", 1, Behavior::Normal);
+    (switch, host, router, upstream)
+}
+
+/// Starts the fixture for root, with `web` and another project's `db` on `lan`.
+fn start_as_root(host: &Host) -> Fixture<'_> {
+    let daemon = TestDaemon::start(host).unwrap();
+    let podman = Podman::start(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
+    let fixture = Fixture::start(daemon, podman);
+    fixture.run("web", "--network lan:ip=192.168.1.20");
+    fixture.run("wiki-db", "--network lan:ip=192.168.1.21,alias=db");
+    until_eq("web.local", &"192.168.1.20", || fixture.dig("wiki-db", "169.254.53.53", "web.local"));
+    fixture
+}
+
+#[test]
+fn every_server_knows_the_names_of_both_networks() {
+    let (_switch, host, router, _upstream) = lan();
+    router.add_address("eth0", "192.168.1.2/24").unwrap();
+    let _chosen = Upstream::start(&router, "192.168.1.2", 2, Behavior::Normal);
+    let fixture = start_as_root(&host);
+
+    // The very first lookups must be right, and the C library must agree with the order that Podman happens to choose.
+    for _ in 0..4 {
+        let script = "for name in db web web.local; do ping -c 1 $name | busybox head -1; done 2>&1";
+        let run = ["run", "--rm", "--network=lan", "--network=back", "busybox", "sh", "-c", script];
+        let output = fixture.podman.podman(run).unwrap().stdout;
+        let addresses = Vec::from_iter(output.lines().filter_map(|line| line.split(['(', ')']).nth(1)));
+        assert!(matches!(addresses[..], ["10.89.0.2" | "fd00:89::2", "192.168.1.20", "192.168.1.20"]), "{output}");
+    }
+
+    fixture.run("app", "--network lan --network back --dns 192.168.1.2");
+    let answers = [
+        ("db", "10.89.0.2"),
+        ("db.dns.podman", "10.89.0.2"),
+        ("db.dns.trunkline", "db. 10.89.0.2"),
+        ("db.example.test", "10.89.0.2"),
+        ("db.lan", "192.168.1.21"),
+        ("web.dns.podman", "NXDOMAIN"),
+        ("web.dns.trunkline", "web. 192.168.1.20"),
+        ("web.local", "192.168.1.20"),
+        ("www.example.test", "203.0.113.2"),
+        ("+tcp db", "10.89.0.2"),
+    ];
+    fixture.assert_answers("app", &["169.254.53.53", "10.89.0.1", "fd00:89::1"], &answers);
+    fixture.assert_answers("app", &["10.89.0.1"], &[("+tcp web", "192.168.1.20")]);
+
+    // A container that is not on the bridge must not see its names.
+    let answers = [("db", "192.168.1.21"), ("db.dns.podman", "NXDOMAIN"), ("www.example.test", "203.0.113.1")];
+    fixture.assert_answers("web", &["169.254.53.53"], &answers);
+
+    // A bridge can be newer than the container. An internal one must not take the public names away.
+    fixture.ok("network create --internal --subnet 10.90.0.0/24 inner");
+    fixture.run("cache", "--network inner:ip=10.90.0.2");
+    fixture.ok("network connect inner web");
+    until_eq("wiki-db", &"192.168.1.21", || fixture.dig("web", "10.90.0.1", "wiki-db"));
+    let answers = [("cache", "10.90.0.2"), ("db", "192.168.1.21"), ("www.example.test", "203.0.113.1")];
+    fixture.assert_answers("web", &["169.254.53.53", "10.90.0.1"], &answers);
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(report.success() && !report.stdout.contains("[dns_"), "{report}");
+}
+
+#[test]
+fn bridge_names_survive_the_dns_server_and_nothing_is_left_behind() {
+    let (_switch, host, _router, _upstream) = lan();
+    let mut fixture = start_as_root(&host);
+    fixture.run("app", "--network lan --network back");
+    let ask = |fixture: &Fixture<'_>, name| fixture.dig("app", "10.89.0.1", name);
+
+    let pid = Pid::from_raw(fixture.server.as_ref().unwrap().pid().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    until_eq("db while the server is frozen", &"10.89.0.2", || ask(&fixture, "db"));
+    kill_process(pid, Signal::CONT).unwrap();
+    until_eq("web after the server has resumed", &"192.168.1.20", || ask(&fixture, "web"));
+
+    // One query learns that the server is gone, and a resolver's next attempt must succeed.
+    fixture.server = None;
+    ask(&fixture, "db");
+    assert_eq!(ask(&fixture, "db"), "10.89.0.2");
+    fixture.server = Some(DnsServer::start(&fixture.daemon, &[]).unwrap());
+    until_eq("web after the server's restart", &"192.168.1.20", || ask(&fixture, "web"));
+
+    fixture.ok("network disconnect lan app");
+    let pid = fixture.ok("inspect -f {{.State.Pid}} app");
+    let inspect = ["--net", "--target", &pid, "sh", "-c", "nft list tables; ss -Hnltu"];
+    until!(host.run("nsenter", inspect).unwrap().stdout.is_empty());
+    assert_eq!(ask(&fixture, "db"), "10.89.0.2");
+}
+
+#[test]
+fn rootless_container_is_sent_to_its_bridge_and_reported() {
+    let (_switch, host, _router, _upstream) = lan();
+    let config = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&config, r#"rootless = [{ network = "lan", users = ["alice"] }]"#).unwrap();
+    let daemon = TestDaemon::start_with(&host, &["--config", config.path().to_str().unwrap()]).unwrap();
+    fs::set_permissions(daemon.run_dir().parent().unwrap(), Permissions::from_mode(0o711)).unwrap();
+    let podman = Podman::start_rootless(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
+    let fixture = Fixture::start(daemon, podman);
+
+    // Unlike NXDOMAIN, a refusal makes the resolver ask aardvark-dns.
+    fixture.run("app", "--network lan --network back");
+    until_eq("db.dns.podman", &"REFUSED", || fixture.dig("app", "169.254.53.53", "db.dns.podman"));
+    assert_eq!(fixture.dig("app", "10.89.0.1", "db.dns.podman"), "10.89.0.2");
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(
+        report.stdout.contains("container alice/app") && report.stdout.contains("[dns_servers_disagree]"),
+        "{report}"
+    );
+
+    // Podman leaves its search domain in resolv.conf, and musl would end its search at a refusal.
+    fixture.ok("network disconnect back app");
+    until_eq("db.dns.podman", &"NXDOMAIN", || fixture.dig("app", "169.254.53.53", "db.dns.podman"));
+}

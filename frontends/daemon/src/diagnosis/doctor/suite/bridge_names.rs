@@ -1,0 +1,79 @@
+//! Tests that all DNS servers of a Podman container know the names on its bridges.
+//!
+//! Podman lists the servers of a container's networks in random order. If they disagree, the container loses some of
+//! its names after some of its starts.
+
+use std::net::IpAddr;
+
+use engine::Outcome;
+use explain::Family;
+use model::view::Finding;
+use model::{FindingCode, Resolver, Runtime, Subject};
+
+use super::Test;
+use crate::diagnosis::doctor::container::Container;
+use crate::diagnosis::doctor::context::RunContext;
+
+/// The number of servers that the C library uses (resolv.conf(5)).
+const MAX_SERVERS: usize = 3;
+
+pub(super) const TEST: Test = Test::of_containers("bridge names", run);
+
+fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
+    if cx.endpoint(id).is_none_or(|(_, endpoint)| endpoint.runtime() != Some(Runtime::Podman)) {
+        return Outcome::NotApplicable;
+    }
+    let Some(container) = Container::open(cx, TEST.name, FindingCode::DnsServersDisagree, id) else {
+        return Outcome::NotApplicable;
+    };
+    let mut servers = container.resolver().servers;
+    servers.truncate(MAX_SERVERS);
+    let is_from_this_network = |server: &IpAddr| container.endpoint.resolver.servers.contains(server);
+    let (own, others): (Vec<IpAddr>, Vec<IpAddr>) = servers.into_iter().partition(is_from_this_network);
+
+    // Podman gives each container its short ID as a name on every bridge.
+    let Some(short_id) = container.endpoint.container.short_id() else { return Outcome::NotApplicable };
+    let name = format!("{short_id}.{}", Resolver::PODMAN_DOMAIN);
+    let sender = container.sender();
+    let knows_name =
+        |server: IpAddr| sender.resolves(server, &name, Family::Ipv4) || sender.resolves(server, &name, Family::Ipv6);
+    if own.is_empty() || !others.iter().any(|server| knows_name(*server)) {
+        return Outcome::NotApplicable;
+    }
+
+    // A second attempt rules out a lost packet.
+    let Some(server) = own.into_iter().find(|server| !knows_name(*server) && !knows_name(*server)) else {
+        return Outcome::Passed;
+    };
+    if container.has_stopped() {
+        return Outcome::NotApplicable;
+    }
+    let message = describe(&container, server);
+    Outcome::Confirmed(
+        Finding::new(FindingCode::DnsServersDisagree, Subject::Endpoint, &container.endpoint.name, message).into(),
+    )
+}
+
+/// Says what the container loses because `server` does not know the names on its bridges, and what to do about it.
+fn describe(container: &Container<'_>, server: IpAddr) -> String {
+    let network = &container.network.name;
+    if container.endpoint.container.rootless {
+        return format!(
+            "the container is rootless and also on a Podman bridge, so after some starts it cannot resolve the names on \
+             network {network}, and after others those names hide the ones on its bridge; hint: put the containers of \
+             the bridge into one pod on {network}, where they reach each other at localhost"
+        );
+    }
+
+    let fix = if !container.network.settings.dns {
+        format!("run `trunkline network update -o dns=true {network}`, and restart the container")
+    } else if container.is_forwarder(server) {
+        "keep Podman's network definitions in /etc/containers/networks, and restart the container".to_owned()
+    } else {
+        format!("give this host an address in the subnet of {network}, and restart the container")
+    };
+    format!(
+        "DNS server {server} does not know the names on the container's Podman bridge, so they fail whenever Podman \
+         lists that server first; hint: {fix}"
+    )
+}
