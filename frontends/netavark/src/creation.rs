@@ -26,6 +26,7 @@ pub fn prepare(kind: DriverKind, network: &mut Network) -> Result<(), Error> {
     }
     routes::validate(network).map_err(unsupported)?;
     check_room_for_gateways(network).map_err(unsupported)?;
+    check_known_lan(kind, network).map_err(unsupported)?;
 
     if !disables_dns(network) || spec::network(kind, network)?.definition().is_none() {
         return Ok(());
@@ -61,10 +62,33 @@ fn check_room_for_gateways(network: &Network) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether the user has passed `--disable-dns`.
+/// Rejects a LAN network from Docker Compose that says neither its parent interface nor its subnet.
 ///
-/// Podman's Docker API disables DNS for every driver but `bridge`, so Compose's users have made no such choice.
+/// Podman drops the `driver_opts` of such a network. If they named a VLAN, its containers would silently get addresses
+/// on the host's main LAN instead.
+fn check_known_lan(kind: DriverKind, network: &Network) -> Result<(), String> {
+    let has_option = |key| network.options.as_ref().is_some_and(|options| options.contains_key(key));
+    let has_interface = network.network_interface.as_ref().is_some_and(|name| !name.is_empty());
+    let has_subnet = network.subnets.as_ref().is_some_and(|subnets| !subnets.is_empty());
+    let is_known = has_option("parent") || has_option("network") || has_interface || has_subnet;
+    if kind == DriverKind::Overlay || !is_from_docker_compose(network) || is_known {
+        return Ok(());
+    }
+    Err("Podman does not pass on Compose's driver_opts, so the parent interface is unknown; hint: create the network \
+         with `podman network create`, and declare it with `external: true` in the Compose file"
+        .into())
+}
+
+/// Returns whether Docker Compose has created the network through Podman's Docker API.
+///
+/// For every driver but its own, that API disables DNS and drops all options except the MTU (`CreateNetwork` in
+/// Podman's `pkg/api/handlers/compat/networks.go`).
+fn is_from_docker_compose(network: &Network) -> bool {
+    let has_label = network.labels.as_ref().is_some_and(|labels| labels.contains_key(COMPOSE_NETWORK));
+    has_label && network.dns_enabled == Some(false)
+}
+
+/// Returns whether the user has passed `--disable-dns`. Compose's users have made no such choice.
 pub(crate) fn disables_dns(network: &Network) -> bool {
-    let is_from_compose = network.labels.as_ref().is_some_and(|labels| labels.contains_key(COMPOSE_NETWORK));
-    network.dns_enabled == Some(false) && !is_from_compose
+    network.dns_enabled == Some(false) && !is_from_docker_compose(network)
 }

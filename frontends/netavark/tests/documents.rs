@@ -246,6 +246,20 @@ fn disable_dns_is_applied_or_rejected() {
 }
 
 #[test]
+fn compose_network_needs_a_subnet_because_podman_drops_its_parent() {
+    let prepare = |subnets: Value| {
+        let mut network: Network = serde_json::from_value(json!({
+            "name": "iot_iot", "driver": "trunkline-macvlan", "dns_enabled": false, "options": {}, "subnets": subnets,
+            "labels": {"com.docker.compose.network": "iot"},
+        }))
+        .unwrap();
+        creation::prepare(DriverKind::Macvlan, &mut network)
+    };
+    assert!(prepare(Value::Null).unwrap_err().to_string().contains("external: true"));
+    prepare(json!([{"subnet": "192.168.1.0/24"}])).unwrap();
+}
+
+#[test]
 fn invalid_host_address_is_named() {
     let attachment: Attachment = serde_json::from_value(json!({
         "container_id": "c", "network": {"name": "n", "driver": "trunkline-overlay"},

@@ -126,7 +126,8 @@ fn network_options_page_is_current() {
     page.paragraph(
         "You set options when you create a network; `trunkline network update` changes most of them. The same \
          driver options work with \
-         `trunkline network create`, `docker network create`, `podman network create` and Compose's `driver_opts`.",
+         `trunkline network create`, `docker network create`, `podman network create` and Compose's `driver_opts`. \
+         Only `podman compose` [drops `driver_opts`](../guides/podman.md#compose).",
     );
     page.paragraph(
         "In the API and in a CNI configuration, put them in the `options` object with string values, as in \
