@@ -3,13 +3,50 @@
 //! aardvark-dns forwards the names that it does not know, except those in its own domain. A query in that domain
 //! therefore gets an immediate answer that comes only from the bridges (`process_message` in its `src/dns/coredns.rs`).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hickory_proto::op::{self, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 use model::Resolver;
 
 use crate::message::{answers, dns_name};
-use crate::scope::Lookup;
-use crate::{Outcome, Query, answered_addresses, outcome};
+use crate::scope::{Lookup, Scope};
+use crate::{Client, Outcome, Query, Table, answered_addresses, outcome};
+
+/// The most names that are reserved for one client.
+const MAX_RESERVED_NAMES: usize = 256;
+
+/// The short names that one client has found on its bridges.
+///
+/// aardvark-dns forgets a container that stops. Its name must not then lead to another project's container on the LAN,
+/// which would get the client's password.
+#[derive(Debug, Default)]
+pub struct ReservedNames {
+    /// Whether the bridges had each name when the client last asked for it.
+    is_present: BTreeMap<String, bool>,
+}
+
+impl ReservedNames {
+    /// Records whether the client's bridges have the container that `query` could mean.
+    pub fn record(&mut self, query: &Query, is_present: bool) {
+        let Some(name) = query.name().map(container_name) else { return };
+        if let Some(known) = self.is_present.get_mut(name) {
+            *known = is_present;
+        } else if is_present && !name.contains('.') && self.is_present.len() < MAX_RESERVED_NAMES {
+            self.is_present.insert(name.to_owned(), true);
+        }
+    }
+
+    /// Returns whether `query` means a container that has left the bridges of `client`, and must find no other.
+    pub fn is_absent(&self, query: &Query, table: &Table, client: Client<'_>) -> bool {
+        let Some(name) = query.name() else { return false };
+        // Resolvers also try `db.home.arpa`, and the router may have the other one.
+        let scope = Scope::new(table, client);
+        let short = scope.without_search_domain(name).unwrap_or(name);
+        // The client's own project may have moved the service to a Trunkline network.
+        self.is_present.get(short) == Some(&false) && !scope.holders(short).has_own
+    }
+}
 
 /// Returns whether `query` asks for a name that only aardvark-dns can have.
 pub fn is_bridge_name(query: &Query) -> bool {
@@ -42,7 +79,8 @@ pub fn bridge_answer(query: &Query, response: &[u8]) -> Option<Vec<u8>> {
     }
 
     let name = query.name()?;
-    let addresses = answered_addresses(response);
+    // aardvark-dns repeats an address if a container has the same name twice, as its name and as an alias.
+    let addresses = Vec::from_iter(BTreeSet::from_iter(answered_addresses(response)));
     let found = match strip_domain(name, Resolver::SEARCH_DOMAIN) {
         // As for Trunkline's own names, the alias keeps a resolver from trying its next search domain.
         Some(short) => Lookup::Alias(short.to_owned(), addresses),
@@ -105,6 +143,20 @@ mod tests {
     fn missing_address_family_ends_the_search() {
         assert_eq!(ask("db.dns.trunkline", RecordType::AAAA).unwrap().answers.len(), 1);
         assert_eq!(ask("db", RecordType::AAAA).unwrap().answers.len(), 0);
+    }
+
+    #[test]
+    fn name_that_has_left_the_bridge_is_absent_until_it_returns() {
+        let mut names = ReservedNames::default();
+        let db = query("db.dns.trunkline", RecordType::A);
+        let is_absent = |names: &ReservedNames| names.is_absent(&db, &Table::default(), Client::External);
+
+        names.record(&db, false);
+        assert!(!is_absent(&names));
+        for is_present in [true, false, true] {
+            names.record(&query("db.dns.podman", RecordType::A), is_present);
+            assert_eq!(is_absent(&names), !is_present);
+        }
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub(crate) struct Container {
     health: Arc<Health>,
     /// When aardvark-dns last failed to respond within [`OWNERSHIP_TIMEOUT`], unless it has responded since.
     silent_since: Mutex<Option<Instant>>,
+    reserved: Mutex<podman::ReservedNames>,
 }
 
 /// One query, and where it came from.
@@ -78,6 +79,7 @@ impl Container {
             relay: Arc::clone(relay),
             health: Arc::default(),
             silent_since: Mutex::default(),
+            reserved: Mutex::default(),
         }
     }
 
@@ -88,12 +90,16 @@ impl Container {
         if let Some(question) = podman::bridge_query(query)
             && let Some((found, response)) = self.ask(bridges, &question).await
         {
-            if let Some(answer) = response.and_then(|response| podman::bridge_answer(query, &response)) {
+            let answer = response.and_then(|response| podman::bridge_answer(query, &response));
+            if query.asks_for_addresses() {
+                self.reserved.lock().record(query, answer.is_some());
+            }
+            if let Some(answer) = answer {
                 return Some(service.answer(answer));
             }
             bridge = Some(found);
         }
-        if podman::is_bridge_name(query) {
+        if podman::is_bridge_name(query) || (bridge.is_some() && self.is_absent(request)) {
             return Some(service.answer(address_response(query, None)?));
         }
 
@@ -108,6 +114,11 @@ impl Container {
             }
             _ => request.respond_without_bridge().await,
         }
+    }
+
+    fn is_absent(&self, Request { service, query, listener, from }: &Request) -> bool {
+        let table = service.table();
+        self.reserved.lock().is_absent(query, &table, service::client(&table, listener, *from))
     }
 
     /// Sends `question` to aardvark-dns, through the first of `bridges` that the container is on. Returns that bridge

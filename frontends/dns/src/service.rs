@@ -243,7 +243,7 @@ fn allows_upstream(endpoint: &DnsEndpoint, server: IpAddr) -> bool {
 }
 
 /// Identifies the client that sends queries to `listener` from the address `from`.
-fn client<'a>(table: &'a Table, listener: &'a DnsListener, from: IpAddr) -> Client<'a> {
+pub(crate) fn client<'a>(table: &'a Table, listener: &'a DnsListener, from: IpAddr) -> Client<'a> {
     if let Some(network) = &listener.network {
         return Client::Endpoint { network, address: from.to_canonical(), internal: listener.internal };
     }

@@ -109,6 +109,12 @@ fn every_server_knows_the_names_of_both_networks() {
     fixture.assert_answers("app", &["169.254.53.53", "10.89.0.1", "fd00:89::1"], &answers);
     fixture.assert_answers("app", &["10.89.0.1"], &[("+tcp web", "192.168.1.20")]);
 
+    // A database that is restarting must not be replaced by another project's.
+    fixture.ok("stop -t 0 db");
+    fixture.assert_answers("app", &["169.254.53.53"], &[("db.dns.trunkline", "NXDOMAIN"), ("db", "NXDOMAIN")]);
+    fixture.ok("start db");
+    fixture.assert_answers("app", &["169.254.53.53"], &[("db", "10.89.0.2")]);
+
     // A container that is not on the bridge must not see its names.
     let answers = [("db", "192.168.1.21"), ("db.dns.podman", "NXDOMAIN"), ("www.example.test", "203.0.113.1")];
     fixture.assert_answers("web", &["169.254.53.53"], &answers);
