@@ -73,7 +73,7 @@ mod verdict;
 mod web;
 
 pub use cause::Cause;
-pub use containers::is_container_failing;
+pub use containers::{is_container_failing, pod_of_infra};
 pub use inventory::Inventory;
 pub use investigate::explain;
 pub use model::Family;

@@ -142,6 +142,12 @@ pub(crate) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {
     }
 }
 
+/// Returns the short ID of a Podman pod, if `container` is the name of the one that holds its network.
+pub fn pod_of_infra(container: &str) -> Option<&str> {
+    let id = container.strip_suffix("-infra")?;
+    (id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
+}
+
 impl Found {
     pub(crate) fn is_running(&self) -> bool {
         self.container.state == RunState::Running
@@ -168,7 +174,14 @@ impl Found {
     /// Returns the instruction to run a command of the runtime, such as `start`, for this container.
     pub(crate) fn run(&self, cx: &RequestContext<'_>, command: &str) -> String {
         let Container { runtime, name, .. } = &self.container;
-        cx.run_in(&Site::host(&self.host), "", &format!("{runtime} {command} {name}"))
+        // A pod's infra container runs no application, so starting it or reading its log would not help.
+        let line = match pod_of_infra(name) {
+            Some(pod) if *runtime == Runtime::Podman && !command.starts_with("network") => {
+                format!("podman pod {command} {pod}")
+            }
+            _ => format!("{runtime} {command} {name}"),
+        };
+        cx.run_in(&Site::host(&self.host), "", &line)
     }
 
     pub(crate) fn read_logs(&self, cx: &RequestContext<'_>) -> String {

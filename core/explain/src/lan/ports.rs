@@ -71,7 +71,14 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
 /// Returns the fix for a mapping that leads from the port on which the container listens to the `closed` one. On its
 /// own address, neither number works then.
 pub(crate) fn reversed(cx: &RequestContext<'_>, end: &PathEnd<'_>, closed: &Closed) -> Option<String> {
-    let map = PortMap::new(&super::endpoint_at(cx, end, closed.address)?.published);
+    let endpoint = super::endpoint_at(cx, end, closed.address)?;
+    // The mapping comes from the option or the label, so the user has written no `ports` that could be reversed.
+    let has_setting = endpoint.has_web_port_option || endpoint.labels.contains_key(PORT_LABEL);
+    if has_setting && endpoint.web_port.is_some_and(|web| web.port == closed.port) {
+        return None;
+    }
+
+    let map = PortMap::new(&endpoint.published);
     let target = |port| map.target(closed.protocol, port);
     let are_all_diverted = closed.open.iter().all(|port| !closed.open.contains(&target(*port)));
     let mut diverted = closed.open.iter().copied().filter(|port| target(*port) != *port);

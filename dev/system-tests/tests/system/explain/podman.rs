@@ -140,6 +140,8 @@ fn hints_work_without_the_socket() {
     let server = Server::start(&lan, false);
     server.serve("home", "--network lan");
     server.await_output("explain http://home.local", "--network lan:web_port=8123");
+    server.serve("home", "--replace --network lan:web_port=81");
+    server.await_output("explain http://home.local", "81 with 8123 in the option web_port");
     server.serve("home", "--replace --network lan:web_port=8123");
     server.await_output("explain http://home.local", "Reachable");
 
@@ -178,6 +180,11 @@ fn sidecars_health_checks_and_misplaced_labels_are_reported() {
     server.podman("pod create --name web --network lan:web_port=8123");
     server.serve("app", "--pod web --label trunkline.port=8123");
     until!(advice::findings(&server.daemon).is_empty());
+
+    server.podman("pod stop -t 0 web");
+    let explained = server.await_output("explain http://web.local", "podman pod start");
+    server.podman(explained.split_once("podman ").unwrap().1.trim());
+    server.await_output("explain http://web.local", "Reachable");
 }
 
 #[test]

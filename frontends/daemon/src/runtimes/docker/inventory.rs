@@ -225,7 +225,7 @@ impl Inventory {
 
         // A pod's network belongs to the container `ID-infra`, whose hostname is the pod's name.
         let name = details.name.trim_start_matches('/');
-        let is_pod = self.runtime == Runtime::Podman && name.strip_suffix("-infra").is_some_and(is_short_id);
+        let is_pod = self.runtime == Runtime::Podman && explain::pod_of_infra(name).is_some();
 
         Ok(Container {
             runtime: self.runtime,
@@ -242,10 +242,6 @@ impl Inventory {
             declared: details.config.exposed_ports.keys().filter_map(|port| describe::parse_port(port)).collect(),
         })
     }
-}
-
-fn is_short_id(text: &str) -> bool {
-    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns whether the process `pid` exists. A zombie has no namespaces.
