@@ -1,8 +1,8 @@
 //! Serves a Podman container that may also be on one of Podman's own bridges, whose names only aardvark-dns knows.
 //!
 //! Podman lists aardvark-dns and this server in random order, and a resolver accepts the first NXDOMAIN. Both addresses
-//! must therefore give the same answers. nftables redirects the queries for aardvark-dns to a listener in the container,
-//! and this module answers them in the same way as those that arrive on a network's listener.
+//! must therefore give the same answers. nftables redirects the queries for aardvark-dns to a listener in the
+//! container, and this module answers them in the same way as those that arrive on a network's listener.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -154,7 +154,8 @@ impl Container {
         let overrides = match service.reply(query, listener, *from) {
             Reply::Forward(overrides) => overrides,
             // Trunkline forwards nothing for internal networks, but the bridge does. On a network's listener, another
-            // container could have forged the query, so there the refusal stands and the resolver tries its next server.
+            // container could have forged the query, so there the refusal stands and the resolver tries its next
+            // server.
             Reply::Answer(answer) if listener.sandbox.is_some() && outcome(&answer) == Outcome::Failure => {
                 Overrides::default()
             }

@@ -15,7 +15,8 @@ const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::
 const KERNEL_REBOOT: &str = "(package(trunkline-system-tests) & test(/^kernel_reboot::/))";
 const ARTIFACTS: &str = "(package(trunkline-system-tests) & test(/^artifacts::/))";
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
-const RUNTIMES: &str = "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|(dns::)?podman)::|^policy_sandbox::.*::docker_/))";
+const RUNTIMES: &str = "(package(trunkline-system-tests) \
+    & test(/^(docker|docker_overlay|(dns::)?podman)::|^policy_sandbox::.*::docker_/))";
 const PLATFORMS: &str = "(package(trunkline-system-tests) & test(/^platforms::/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman|rootless)_/))";

@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn only_subnets_with_aardvark_dns_are_bridges() {
         let definitions = [
-            r#"{"dns_enabled": true, "internal": true, "subnets": [{"subnet": "10.89.0.0/24", "gateway": "10.89.0.1"}]}"#,
+            r#"{"dns_enabled": true, "internal": true,
+                "subnets": [{"subnet": "10.89.0.0/24", "gateway": "10.89.0.1"}]}"#,
             r#"{"dns_enabled": false, "subnets": [{"subnet": "10.89.1.0/24", "gateway": "10.89.1.1"}]}"#,
             r#"{"dns_enabled": true, "subnets": [{"subnet": "fd00::/64", "gateway": "fd00::1"},
                 {"subnet": "10.89.2.0/24", "gateway": "10.89.2.254"}, {"subnet": "10.89.3.0/24"}]}"#,

@@ -59,9 +59,9 @@ fn describe(container: &Container<'_>, server: IpAddr) -> String {
     let network = &container.network.name;
     if container.endpoint.container.rootless {
         return format!(
-            "the container is rootless and also on a Podman bridge, so after some starts it cannot resolve the names on \
-             network {network}, and after others those names hide the ones on its bridge; hint: put the containers of \
-             the bridge into one pod on {network}, where they reach each other at localhost"
+            "the container is rootless and also on a Podman bridge, so after some starts it cannot resolve the names \
+             on network {network}, and after others those names hide the ones on its bridge; hint: put the containers \
+             of the bridge into one pod on {network}, where they reach each other at localhost"
         );
     }
 
