@@ -26,7 +26,7 @@ const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same after aardvark-dns has been silent, as it is if it has crashed.
 const SILENT_OWNERSHIP_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// How long the shorter timeout applies. If aardvark-dns is only slow, it would otherwise never be heard again.
+/// How long the shorter timeout applies. If aardvark-dns is only slow, its answers would otherwise never count.
 const SILENCE: Duration = Duration::from_secs(30);
 
 /// The server's side of one Podman container.

@@ -284,7 +284,7 @@ mod tests {
         assert!(test_host::claims(&*host.engine.cx.store).unwrap().is_empty());
     }
 
-    /// A runtime never hears of the move, so it passes the first address back.
+    /// A runtime is not notified of the move, so it passes the first address back.
     #[test]
     fn moved_container_that_repeats_its_first_address_keeps_its_new_lease() {
         for chosen_mac in [None, Some("02:11:22:33:44:55".to_owned())] {
