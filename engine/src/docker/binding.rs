@@ -30,7 +30,7 @@ pub(super) fn find_binding(cx: &Context, id: &str) -> Option<Binding> {
 }
 
 /// Returns the Trunkline network that the runtime's network `id` maps to.
-pub(super) fn bound_network(cx: &Context, id: &str) -> Result<Network, Error> {
+pub(crate) fn bound_network(cx: &Context, id: &str) -> Result<Network, Error> {
     let registry = cx.registry.lock();
     let found = match registry.runtimes.bindings.get(id) {
         Some(binding) => registry.networks.get(&binding.network).filter(|n| registry.networks.is_ready(&n.id)),

@@ -69,14 +69,15 @@ pub(crate) fn bind_network(
     spec.labels.insert(Runtime::Docker.network_label(), network.id.clone());
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
-    let pools = pending_pools::take_pools(cx, &mut spec)?;
+    let taken = pending_pools::take_pools(cx, &mut spec)?;
+    let pools = &taken.pools;
     let dhcp = match &network.existing {
         Some(name) => cx.registry.lock().network(name).is_ok_and(|existing| existing.settings.dhcp),
         None => model::option::effective(&spec.options).contains_key(DHCP.key),
     };
 
-    let bound = Definition::new(spec, &pools, dhcp).and_then(|definition| {
-        let request = Request { id: &network.id, definition, pools: &pools };
+    let bound = Definition::new(spec, pools, dhcp).and_then(|definition| {
+        let request = Request { id: &network.id, definition, pools };
         retry_while_busy(|| match &network.existing {
             Some(name) => select(cx, &request, name),
             None => create_or_join(cx, managers, &request),

@@ -27,9 +27,26 @@ pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
     cx.registry.lock().ready_networks().find(|network| has_pool(network, id)).cloned()
 }
 
+/// The pools of a network that is being created. No other network gets them until this value is dropped.
+pub(super) struct TakenPools<'a> {
+    cx: &'a Context,
+    pub(super) pools: Vec<PendingPool>,
+}
+
+impl Drop for TakenPools<'_> {
+    fn drop(&mut self) {
+        let binding = &mut self.cx.registry.lock().runtimes.binding_pools;
+        for pool in &self.pools {
+            if let Some(position) = binding.iter().position(|id| *id == pool.id) {
+                binding.remove(position);
+            }
+        }
+    }
+}
+
 /// Removes the pending pools for `spec`'s subnets from IPAM so that the new network can use them, and adds their ranges
 /// to `spec`. Returns the removed pools.
-pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<PendingPool>, Error> {
+pub(super) fn take_pools<'a>(cx: &'a Context, spec: &mut NetworkSpec) -> Result<TakenPools<'a>, Error> {
     let reserved: BTreeSet<IpAddr> =
         spec.gateways.iter().chain(spec.aux_addresses.values()).filter_map(|address| address.parse().ok()).collect();
 
@@ -62,7 +79,8 @@ pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<Pen
             spec.ip_ranges.push(range.to_string());
         }
     }
-    Ok(taken)
+    registry.runtimes.binding_pools.extend(taken.iter().map(|pool| pool.id));
+    Ok(TakenPools { cx, pools: taken })
 }
 
 /// Merges the entries of a subnet that Docker lists once for each of its ranges.
@@ -96,10 +114,10 @@ fn subnet_of(subnets: &BTreeSet<String>, gateway: &str) -> Option<IpNet> {
 }
 
 /// Returns the pools that [`take_pools`] removed to IPAM after network creation has failed.
-pub(super) fn restore_pools(cx: &Context, pools: Vec<PendingPool>) {
+pub(super) fn restore_pools(cx: &Context, pools: &[PendingPool]) {
     let mut registry = cx.registry.lock();
     for pool in pools {
-        register_pool(&mut registry, pool);
+        register_pool(&mut registry, pool.clone());
     }
 }
 

@@ -6,9 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use model::{Container, ErrorCode, Name, Network};
+use parking_lot::MutexGuard;
 
 use crate::context::Context;
 use crate::docker::offer::AddressRequest;
@@ -19,6 +21,12 @@ use crate::registry::addresses::pools;
 use crate::registry::addresses::pools::{PendingPool, PoolId};
 use crate::registry::{Registry, runtime_networks};
 use crate::{Error, system};
+
+/// The time after its request for a pool within which Docker asks to create the network.
+const HANDOVER_TIME: Duration = Duration::from_secs(2);
+/// How long a request waits for the creation of another network with the same pool. Docker gives up after 30 seconds.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A container runtime's request for an address pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -83,14 +91,15 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
 /// Reserves the `requested` pool, or else a free default one, until a network takes it over.
 fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
     let source = if requested.is_some() { PoolSource::Given } else { PoolSource::Default };
-    let requested = requested.map(|id| distinct_from_placeholders(cx, id));
-    let avoid = if requested.is_none() { unavailable_subnets(cx)? } else { Vec::new() };
+    let mut avoid = if requested.is_none() { host_ip::host_prefixes(cx)? } else { Vec::new() };
     let ula = pools::ula_prefix(system::entropy()?);
 
-    let mut registry = cx.registry.lock();
+    // Another request can hand its pool to a network at any time, so the choice needs one view of both.
+    let mut registry = lock_when_settled(cx, requested);
     let id = match requested {
-        Some(id) => id,
+        Some(id) => distinct_from_placeholders(cx, &registry, id),
         None => {
+            avoid.extend(held_subnets(cx, &registry));
             let next = if ipv6 {
                 registry.addresses.allocator.next_default_v6(ula, &avoid)
             } else {
@@ -126,25 +135,51 @@ fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Resu
     Ok(Pool { id, gateway: None, source })
 }
 
+/// Locks the registry once no other network is being created with the `requested` pool.
+///
+/// Docker's request to create a network names the subnets, but not the pools. If two networks asked for the same pool
+/// at once, nothing could tell them apart later, so the second waits and is then treated as if it had come afterward.
+fn lock_when_settled(cx: &Context, requested: Option<PoolId>) -> MutexGuard<'_, Registry> {
+    let Some(requested) = requested else { return cx.registry.lock() };
+    let is_same = |id: &PoolId| id.subnet == requested.subnet && id.range == requested.range;
+    let deadline = Instant::now() + CREATION_TIMEOUT;
+    loop {
+        let registry = cx.registry.lock();
+        // An older pool is left over from a request whose response was lost, or whose network was never created.
+        let is_new = |pool: &PendingPool| system::uptime().saturating_sub(pool.since) < HANDOVER_TIME;
+        let is_contended = registry.runtimes.binding_pools.iter().any(is_same)
+            || registry.runtimes.pools.values().any(|pool| is_same(&pool.id) && is_new(pool));
+        if !is_contended || Instant::now() >= deadline {
+            return registry;
+        }
+        drop(registry);
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 /// Numbers `id` if it already stands for another network, as the subnet of a DHCP network does.
-fn distinct_from_placeholders(cx: &Context, id: PoolId) -> PoolId {
-    let networks = runtime_names::bound_networks(cx);
+fn distinct_from_placeholders(cx: &Context, registry: &Registry, id: PoolId) -> PoolId {
+    let networks = runtime_names::bound_networks_in(cx, registry);
     (id.serial..=u16::MAX)
         .map(|serial| PoolId { serial, ..id })
         .find(|id| networks.iter().all(|network| !network.placeholders.contains(id) || network.pools.contains(id)))
         .unwrap_or(id)
 }
 
-/// Returns the subnets that a default pool must avoid, in addition to those of networks and pending pools.
-fn unavailable_subnets(cx: &Context) -> Result<Vec<IpNet>, Error> {
-    let placeholders = runtime_names::bound_networks(cx).into_iter().flat_map(|network| network.placeholders);
-    Ok(host_ip::host_prefixes(cx)?.into_iter().chain(placeholders.map(|pool| pool.subnet)).collect())
+/// Returns the subnets of the pools that Docker holds, but that the allocator does not know: the placeholders of
+/// networks, and the pools of the networks that are being created.
+fn held_subnets(cx: &Context, registry: &Registry) -> Vec<IpNet> {
+    let networks = runtime_names::bound_networks_in(cx, registry);
+    let placeholders = networks.iter().flat_map(|network| &network.placeholders);
+    placeholders.chain(&registry.runtimes.binding_pools).map(|pool| pool.subnet).collect()
 }
 
 /// Returns the next free default IPv4 subnet, without reserving it.
 pub(super) fn default_ipv4_subnet(cx: &Context) -> Result<IpNet, Error> {
-    let avoid = unavailable_subnets(cx)?;
-    let next = cx.registry.lock().addresses.allocator.next_default_global_v4(&avoid);
+    let mut avoid = host_ip::host_prefixes(cx)?;
+    let registry = cx.registry.lock();
+    avoid.extend(held_subnets(cx, &registry));
+    let next = registry.addresses.allocator.next_default_global_v4(&avoid);
     next.map_err(Error::ipam_in("failed to choose a default subnet"))
 }
 

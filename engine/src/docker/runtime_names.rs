@@ -51,12 +51,16 @@ pub struct BoundContainer {
 
 /// Lists the runtime's networks on this host.
 pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
-    let registry = cx.registry.lock();
+    bound_networks_in(cx, &cx.registry.lock())
+}
+
+/// Like [`bound_networks`], for a caller that has locked the registry.
+pub(super) fn bound_networks_in(cx: &Context, registry: &Registry) -> Vec<BoundNetwork> {
     let bindings = &registry.runtimes.bindings;
     let mut all = Vec::new();
     for binding in bindings.values().filter(|binding| binding.state != BindingState::Removed) {
         if let Some(network) = registry.networks.get(&binding.network) {
-            all.push(bound_network(&registry, &binding.id, network, Some(binding)));
+            all.push(bound_network(registry, &binding.id, network, Some(binding)));
         }
     }
 
@@ -66,11 +70,11 @@ pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
         let is_local = (network.subnets.is_empty() && !network.settings.dhcp)
             || address_space::originates_from(network, cx.records.origin());
         if is_local
-            && !trust::is_foreign(&registry, network)
+            && !trust::is_foreign(registry, network)
             && let Some(id) = network.labels.get(&label)
             && !bindings.contains_key(id)
         {
-            all.push(bound_network(&registry, id, network, None));
+            all.push(bound_network(registry, id, network, None));
         }
     }
     all

@@ -80,6 +80,8 @@ pub(crate) struct RuntimeObjects {
     pub(crate) awaited_releases: BTreeMap<String, Instant>,
     /// The pools that do not belong to a network yet, by pool ID.
     pub(crate) pools: PendingPools,
+    /// The pools that have left `pools` for a network that is still being created, which can take seconds.
+    pub(crate) binding_pools: Vec<PoolId>,
     /// The network that each runtime network ID maps to.
     pub(crate) bindings: BTreeMap<String, Binding>,
     /// The problems that a frontend has found through the runtime's API.

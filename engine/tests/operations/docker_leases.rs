@@ -192,3 +192,26 @@ fn network_is_created_before_its_server_and_its_host_boots_without_the_store() {
     host.start();
     assert_eq!(["b", "a"].map(|name| start(&host.engine(), name)), [b, a]);
 }
+
+#[test]
+fn pool_of_a_network_that_waits_for_its_dhcp_server_goes_to_no_other_network() {
+    let (fixture, _server) = with_dhcp_server();
+    let engine = &fixture.engine;
+    let (is_waiting, waiting) = std::sync::mpsc::channel();
+    let (resume, resumed) = std::sync::mpsc::channel::<()>();
+    fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |_| {
+        let _ = is_waiting.send(());
+        let _ = resumed.recv();
+        None
+    });
+
+    let first = engine.request_pool(&PoolRequest::default()).unwrap().id;
+    let spec = spec("macvlan", "", &[&first.subnet.to_string()], DHCP);
+    std::thread::scope(|scope| {
+        scope.spawn(|| engine.bind_network(&RuntimeNetwork { id: "one".into(), existing: None, spec }).unwrap());
+        waiting.recv().unwrap();
+        let second = engine.request_pool(&PoolRequest::default()).map(|pool| pool.id.subnet);
+        drop(resume);
+        assert_ne!(second.unwrap(), first.subnet);
+    });
+}
