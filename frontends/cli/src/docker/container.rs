@@ -41,6 +41,23 @@ pub(crate) struct Addresses {
 }
 
 impl Container {
+    /// Returns the flags of `docker network connect` that give it its current addresses and aliases on `network` again.
+    /// Each has a space before it.
+    pub(crate) fn connect_flags(&self, network: &str) -> io::Result<String> {
+        let config = self.endpoint_config(network)?;
+        let fixed = config.addresses.unwrap_or_default();
+        let mut flags = Vec::new();
+        for (flag, field, fixed) in [("--ip", "IPAddress", fixed.ipv4), ("--ip6", "GlobalIPv6Address", fixed.ipv6)] {
+            let current = self.endpoint_field(network, field);
+            let address = if current.is_empty() { fixed.as_str() } else { current };
+            if !address.is_empty() {
+                flags.push(format!(" {flag} {address}"));
+            }
+        }
+        flags.extend(config.aliases.iter().flatten().map(|alias| format!(" --alias {alias}")));
+        Ok(flags.concat())
+    }
+
     /// Returns its state, such as `running`, `restarting` or `exited`.
     pub(crate) fn status(&self) -> &str {
         self.0["State"]["Status"].as_str().unwrap_or_default()

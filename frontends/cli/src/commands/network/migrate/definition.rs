@@ -206,11 +206,6 @@ impl Definition {
         has_family && !self.internal && !(has_opted_out && self.uses_gateways())
     }
 
-    /// Returns whether a network that [offers a default route](Self::offers_default_route) really provides one.
-    pub(super) fn has_gateway(&self, version: u32, ipv6: bool) -> bool {
-        self.subnets_without_gateway(version).iter().all(|subnet| subnet.addr().is_ipv6() != ipv6)
-    }
-
     /// Returns the same settings as a Trunkline network called `name`, in the Docker of this major `version`.
     pub(super) fn spec(&self, name: &str, version: u32) -> NetworkSpec {
         let mut spec = NetworkSpec {
