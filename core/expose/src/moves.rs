@@ -50,13 +50,13 @@ impl Choices {
         for container in containers.iter().filter(|container| !container.is_one_off()) {
             let key = container.key();
             if self.has_taken_name(container) {
-                self.change_key(&key, None);
+                self.forget_application(&key);
             }
             if !self.identities.contains_key(&key)
                 && let Some(old) = self.find_key(|known| known.matches(container))
                 && containers.iter().all(|other| other.key() != old)
             {
-                self.change_key(&old, Some(&key));
+                self.change_key(&old, &key);
                 moved.push(container);
             }
         }
@@ -83,11 +83,22 @@ impl Choices {
             && !known.matches(container)
     }
 
-    /// Moves the records of the service `old` to the key `new`, or drops them.
-    fn change_key(&mut self, old: &str, new: Option<&str>) {
-        if let Some(new) = new
-            && self.excludes(old)
-        {
+    /// Drops what was granted to the service `key`, whose container now has another image.
+    ///
+    /// The image may be only another edition of the same application. An exclusion therefore stays, because it can only
+    /// withhold a URL. The record of the URL stays too, so that `check` reports it if the new container lacks it.
+    fn forget_application(&mut self, key: &str) {
+        self.chosen.remove(key);
+        self.containers.remove(key);
+        self.identities.remove(key);
+        self.names.remove(key);
+        self.history.remove(key);
+        self.sidecars.remove(key);
+    }
+
+    /// Moves the records of the service `old` to the key `new`.
+    fn change_key(&mut self, old: &str, new: &str) {
+        if self.excludes(old) {
             self.excluded.insert(new.to_owned());
         }
         self.excluded.remove(old);
@@ -148,9 +159,8 @@ fn is_image_id(program: &str) -> bool {
     program == "sha256" || (program.len() >= 12 && program.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-fn move_entry<T>(records: &mut BTreeMap<String, T>, old: &str, new: Option<&str>) {
-    let record = records.remove(old);
-    if let Some((new, record)) = new.zip(record) {
+fn move_entry<T>(records: &mut BTreeMap<String, T>, old: &str, new: &str) {
+    if let Some(record) = records.remove(old) {
         records.insert(new.to_owned(), record);
     }
 }

@@ -108,10 +108,23 @@ fn namesake_with_another_image_inherits_neither_a_url_nor_a_choice() {
         assert_eq!(server.edit(&[&budget]), [""], "{old}, {new}");
         assert_eq!(server.choices.web_port_of(&attached(&budget)), None, "{old}, {new}");
         assert!(server.choices.names_of(&attached(&budget)).iter().all(|name| name.label != "docs"), "{old}, {new}");
-
-        let mut server = Server::after(&[&wiki], &["--all", "--undo app"]);
-        assert_ne!(server.edit(&[&budget]), [""], "{old}, {new}");
     }
+}
+
+#[test]
+fn change_of_image_keeps_an_exclusion_and_reports_a_lost_url() {
+    let before = "app 1:3000 name=app image=example/wiki";
+    let after = "app 1:3000 name=app image=example/wiki-enterprise";
+
+    let mut server = Server::after(&[before], &["--all", "--undo app"]);
+    assert_eq!(server.edit(&[after]), [""]);
+    assert_eq!(server.lost(), []);
+
+    let mut server = Server::after(&[before], &["app --name=docs"]);
+    assert_eq!(server.edit(&[after]), [""]);
+    let lost = server.lost().remove(0);
+    server.follow(lost.fix.split('`').nth(1).unwrap());
+    assert_eq!(server.edit(&[after]), ["http://docs.local 3000"]);
 }
 
 #[test]
