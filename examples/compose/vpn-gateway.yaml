@@ -7,7 +7,7 @@ services:
       net.ipv4.ip_forward: 1
       net.ipv4.conf.all.src_valid_mark: 1
     volumes:
-      - ./wg0.conf:/config/wg_confs/wg0.conf:ro
+      - ./wg0.conf:/config/wg_confs/wg0.conf:ro,Z
     dns: 192.168.1.1 # Resolves only the name of the VPN server.
     entrypoint:
       - sh

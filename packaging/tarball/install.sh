@@ -8,6 +8,8 @@ PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 lib=/usr/local/lib/trunkline
 # The list of installed files.
 manifest=$lib/manifest
+# A link to the binary, on hosts whose sudo does not search /usr/local/bin.
+sudo_link=/usr/sbin/trunkline
 
 has() { command -v "$1" >/dev/null; }
 
@@ -57,12 +59,30 @@ list_missing_programs() {
     done
     [ "$installer" != "apt install" ] || etcd='etcd-server'
     while read -r program package purpose; do
-        has "$program" || echo "note: $purpose $program, from the package $package${installer:+ ($installer $package)}"
+        if has "$program"; then
+            continue
+        elif [ "$program $installer" = "etcd dnf install" ] && [ ! -e /etc/fedora-release ]; then
+            echo "note: $purpose etcd, which has no package here." \
+                "Download it, and run: install -m 755 etcd /usr/local/bin"
+        else
+            echo "note: $purpose $program, from the package $package${installer:+ ($installer $package)}"
+        fi
     done <<END
 nft nftables \`trunkline expose\`, published ports, overlays, policies and DNS for Docker need
 etcd $etcd a cluster needs
 tcpdump tcpdump \`trunkline capture\` needs
 END
+}
+
+# On RHEL and its rebuilds, sudo searches only the system's directories, so every `sudo trunkline` in the guide and in
+# Trunkline's own hints would fail.
+sudo_searches_local_bin() {
+    # shellcheck disable=SC2016 # The shell that sudo starts expands the variable.
+    sudo_path=$(sudo -n sh -c 'echo "$PATH"' 2>/dev/null) || return 0
+    case :$sudo_path: in
+    *:/usr/local/bin:*) return 0 ;;
+    *) return 1 ;;
+    esac
 }
 
 check_host() {
@@ -96,6 +116,15 @@ install_files() {
             echo "$target"
         fi
     done >$manifest.new
+    command=trunkline
+    if ! sudo_searches_local_bin; then
+        # /usr can be read-only.
+        if ln -sf /usr/local/bin/trunkline $sudo_link 2>/dev/null; then
+            echo $sudo_link >>$manifest.new
+        else
+            command=/usr/local/bin/trunkline
+        fi
+    fi
     [ $action = install ] || grep -vxFf $manifest.new $manifest | remove_files
     mv $manifest.new $manifest
     if ! $lib/hooks $action || ! await_daemon; then
@@ -103,7 +132,7 @@ install_files() {
     fi
     list_missing_programs
     echo "Trunkline is installed and running. To remove it, run: $lib/install.sh --uninstall"
-    [ $action = upgrade ] || echo "Next, to give each of your services a URL, run: sudo trunkline expose --all"
+    [ $action = upgrade ] || echo "Next, to give each of your services a URL, run: sudo $command expose --all"
 }
 
 uninstall() {
@@ -135,7 +164,9 @@ case $* in
 esac
 
 # These would share their sockets and state with this installation.
-[ ! -e /usr/bin/trunkline ] || fail "Trunkline is installed as a package" "upgrade or remove the package instead"
+# Where /usr/sbin is a link to /usr/bin, our own link appears there too.
+[ ! -e /usr/bin/trunkline ] || [ -L /usr/bin/trunkline ] ||
+    fail "Trunkline is installed as a package" "upgrade or remove the package instead"
 [ ! -e /run/trunkline/plugin/bin/trunkline ] ||
     fail "Trunkline's Docker plugin is running" "run \`docker plugin disable trunkline-daemon\` first"
 

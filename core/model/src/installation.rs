@@ -85,10 +85,19 @@ impl Installation {
     /// without authentication.
     pub fn server_hint(package: &str, exists: impl Fn(&Path) -> bool) -> String {
         let hint = Self::package_hint(package, &exists);
+        let unit = package.trim_end_matches("-server");
+        // Of the distributions that use dnf, only Fedora has a package. `install` gives the file the SELinux label of
+        // its new directory, whereas `mv` would keep one that systemd may not run.
+        let has_package = unit == "etcd" && exists(Path::new("/etc/fedora-release"));
+        if hint.contains("`dnf ") && !has_package {
+            return format!(
+                "this distribution has no package of it, so download a release of {unit}, unpack it, and run `install \
+                 -m 755 {unit} /usr/local/bin`"
+            );
+        }
         if !exists(Path::new("/run/systemd/system")) {
             return hint;
         }
-        let unit = package.trim_end_matches("-server");
         hint.replace("`apt install", &format!("`systemctl mask {unit} && apt install"))
     }
 
@@ -128,6 +137,14 @@ mod tests {
         let hint = |files| Installation::server_hint("etcd-server", host(files));
         let debian = hint(&["/usr/bin/apt-get", "/run/systemd/system"]);
         assert_eq!(debian, "install it with `systemctl mask etcd && apt install etcd-server`");
-        assert_eq!(hint(&["/usr/bin/dnf", "/run/systemd/system"]), "install it with `dnf install etcd`");
+        let fedora = hint(&["/usr/bin/dnf", "/etc/fedora-release", "/run/systemd/system"]);
+        assert_eq!(fedora, "install it with `dnf install etcd`");
+    }
+
+    #[test]
+    fn server_hint_names_no_package_on_rhel() {
+        let hint = Installation::server_hint("etcd-server", host(&["/usr/bin/dnf", "/run/systemd/system"]));
+        assert!(hint.ends_with("`install -m 755 etcd /usr/local/bin`"), "{hint}");
+        assert!(!hint.contains("dnf"), "{hint}");
     }
 }
