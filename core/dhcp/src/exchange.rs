@@ -77,6 +77,9 @@ pub enum Disposition {
     Accepted,
     /// The exchange did not, for this reason.
     Ignored(String),
+    /// The message is part of another client's exchange. Every exchange on a LAN receives the replies that a server
+    /// broadcasts, and only the one that they answer should log them.
+    Unrelated,
 }
 
 impl Disposition {
@@ -405,6 +408,9 @@ impl StateMachine for Exchange {
         let Some(reply) = Reply::read(frame) else {
             return Disposition::ignored("it is not a valid DHCPOFFER, DHCPACK or DHCPNAK");
         };
+        if reply.mac != self.client.mac && reply.xid != self.xid {
+            return Disposition::Unrelated;
+        }
         if reply.mac != self.client.mac {
             return Disposition::ignored("it is for another client");
         }

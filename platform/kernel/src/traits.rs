@@ -148,6 +148,10 @@ pub trait LanProber: Send + Sync {
 
     /// Returns the claims in all ARP packets and neighbor advertisements received since the last call.
     fn take_claims(&self) -> Vec<AddressOwner>;
+
+    /// Returns whether [`Self::take_claims`] has received one of this prober's own frames back from the LAN, as from a
+    /// switch port in hairpin mode or some access points.
+    fn is_reflected(&self) -> bool;
 }
 
 /// The result of a route lookup on the host.

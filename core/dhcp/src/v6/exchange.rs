@@ -152,6 +152,9 @@ impl StateMachine for Exchange {
         let Some(reply) = Reply::read(frame) else {
             return Disposition::ignored("it is not an Advertise or a Reply with a client ID and a server ID");
         };
+        if reply.is_unrelated(&self.client, self.xid) {
+            return Disposition::Unrelated;
+        }
         if !reply.matches(&self.client, self.xid) {
             return Disposition::ignored("it is for another client or transaction");
         }

@@ -208,6 +208,11 @@ impl Reply {
     pub(super) fn matches(&self, client: &LeaseClient, xid: [u8; 3]) -> bool {
         self.xid == xid && self.client == client_duid(client)
     }
+
+    /// Returns whether the reply names both another client and another transaction.
+    pub(super) fn is_unrelated(&self, client: &LeaseClient, xid: [u8; 3]) -> bool {
+        self.xid != xid && self.client != client_duid(client)
+    }
 }
 
 /// Iterates over encoded options, stopping at the first truncated one.

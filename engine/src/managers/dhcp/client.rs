@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::interfaces::mac_filter;
+use crate::interfaces::{mac_filter, replacement};
 use crate::{Error, findings, system};
 
 /// Interval at which a running exchange checks whether it was canceled.
@@ -62,6 +62,7 @@ pub(super) fn run_exchange<C: StateMachine>(
                         match exchange.handle_frame(now, &frame) {
                             Disposition::Accepted => log_message(lan, &frame, "accepted", None),
                             Disposition::Ignored(reason) => log_message(lan, &frame, "ignored", Some(&reason)),
+                            Disposition::Unrelated => {}
                         }
                     }
                     // The receive timed out, so advance to the deadline even if the clock has not reached it.
@@ -161,7 +162,7 @@ pub(super) fn silence_problem(cx: &Context, lan: &LanInterface, gateway: Option<
         && !link.carrier
     {
         let hint = format!("{parent} has no carrier, so {}", findings::carrier_hint(&link));
-        return problem(FindingCode::ParentNoCarrier, hint);
+        return replacement::extend(cx, parent, problem(FindingCode::ParentNoCarrier, hint));
     }
 
     let mut may_filter_macs = lan.use_macvlan;

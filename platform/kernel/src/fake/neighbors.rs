@@ -21,6 +21,7 @@ struct Lan {
     machines: BTreeMap<(IpAddr, MacAddr), Duration>,
     inboxes: Vec<Weak<Inbox>>,
     waits: Vec<(ThreadId, Duration)>,
+    reflects: bool,
 }
 
 /// The simulated LANs, keyed by parent link.
@@ -66,6 +67,11 @@ impl FakeKernel {
         });
     }
 
+    /// Makes the LAN of `parent` send this host's frames back to it.
+    pub fn reflect_frames(&self, parent: &LinkName) {
+        self.on_lan(parent, |lan| lan.reflects = true);
+    }
+
     /// Removes the devices that use `address` from the LAN of `parent`.
     pub fn remove_neighbor(&self, parent: &LinkName, address: IpAddr) {
         self.on_lan(parent, |lan| lan.machines.retain(|(known, _), _| *known != address));
@@ -101,5 +107,9 @@ impl LanProber for FakeProber {
 
     fn take_claims(&self) -> Vec<AddressOwner> {
         self.inbox.lock().extract_if(.., |(left, _)| left.is_zero()).map(|(_, owner)| owner).collect()
+    }
+
+    fn is_reflected(&self) -> bool {
+        self.lan.lock().reflects
     }
 }

@@ -2,6 +2,7 @@
 //! 5.4.2). Probes have no sender IP address, so they do not change neighbor caches.
 
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use model::MacAddr;
@@ -27,14 +28,20 @@ impl LanProber for PacketSockets {
         let mut claims = Vec::new();
         for _ in 0..MAX_FRAMES {
             let Ok(Some(bytes)) = self.receive(Duration::ZERO) else { break };
-            if let Some(frame) = Frame::parse(&bytes)
-                && let Some(claim) = owner(&frame, self.mac)
-                && claim.mac != self.mac
-            {
+            let Some(frame) = Frame::parse(&bytes) else { continue };
+            // The socket ignores outgoing frames, so this one has come back.
+            if frame.source == self.mac {
+                self.is_reflected.store(true, Ordering::Relaxed);
+            }
+            if let Some(claim) = owner(&frame, self.mac).filter(|claim| claim.mac != self.mac) {
                 claims.push(claim);
             }
         }
         claims
+    }
+
+    fn is_reflected(&self) -> bool {
+        self.is_reflected.load(Ordering::Relaxed)
     }
 }
 

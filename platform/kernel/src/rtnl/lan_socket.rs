@@ -1,12 +1,15 @@
 //! Packet sockets on a parent's LAN. They use a temporary macvlan link ([`super::temp_link`]), or the parent itself if
 //! it carries ipvlan or passthru links.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
 use model::MacAddr;
 use packet::ethertype;
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::OpContext;
@@ -17,6 +20,8 @@ use crate::{Error, LanInterface, LanSocket, Namespace};
 
 /// The receive buffer size in bytes. DHCP and NDP frames fit within the Ethernet MTU.
 const MAX_FRAME_BYTES: usize = 2048;
+/// The number of frames whose second copy is still recognized.
+const MAX_UNPAIRED: usize = 64;
 
 /// How long to wait for the kernel to delete a previous daemon's temporary link, which has the same MAC address.
 const STALE_LINK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +63,35 @@ pub(super) struct PacketSockets {
     /// The MAC address of the sending link.
     pub(super) mac: MacAddr,
     temp_link: Option<Arc<TempLink>>,
+    /// Whether a frame from `mac` has been received.
+    pub(super) is_reflected: AtomicBool,
+    /// The latest frames that only one of several sockets has received so far, each with that socket's position.
+    unpaired: Mutex<VecDeque<(usize, Vec<u8>)>>,
+}
+
+impl PacketSockets {
+    fn new(sockets: Vec<PacketSocket>, link: u32, mac: MacAddr, temp_link: Option<Arc<TempLink>>) -> Self {
+        Self { sockets, link, mac, temp_link, is_reflected: AtomicBool::new(false), unpaired: Mutex::default() }
+    }
+
+    /// Returns whether another socket has already received the `frame` that the one at `position` has just read. A
+    /// broadcast arrives on both the parent and the temporary link, but it is one message.
+    fn is_second_copy(&self, position: usize, frame: &[u8]) -> bool {
+        if self.sockets.len() == 1 {
+            return false;
+        }
+
+        let mut unpaired = self.unpaired.lock();
+        if let Some(first) = unpaired.iter().position(|(other, bytes)| *other != position && bytes == frame) {
+            unpaired.remove(first);
+            return true;
+        }
+        if unpaired.len() == MAX_UNPAIRED {
+            unpaired.pop_front();
+        }
+        unpaired.push_back((position, frame.to_vec()));
+        false
+    }
 }
 
 impl Drop for PacketSockets {
@@ -87,9 +121,11 @@ impl LanSocket for PacketSockets {
         let deadline = Instant::now() + timeout;
         let mut buffer = [0; MAX_FRAME_BYTES];
         loop {
-            for socket in &self.sockets {
-                if let Ok(frame) = socket.receive(&mut buffer) {
-                    return Ok(Some(frame.bytes.to_vec()));
+            for (position, socket) in self.sockets.iter().enumerate() {
+                while let Ok(frame) = socket.receive(&mut buffer) {
+                    if !self.is_second_copy(position, frame.bytes) {
+                        return Ok(Some(frame.bytes.to_vec()));
+                    }
                 }
             }
 
@@ -133,7 +169,7 @@ pub(super) fn join(
     let Some(temp) = &temp_link else {
         let mac = parent.mac.ok_or_else(|| Error::refused(op(), libc::EOPNOTSUPP))?;
         let on_parent = open(&context.host, parent.index, traffic)?;
-        return Ok(PacketSockets { sockets: vec![on_parent], link: parent.index, mac, temp_link });
+        return Ok(PacketSockets::new(vec![on_parent], parent.index, mac, temp_link));
     };
 
     let on_temp_link = open(&temp.namespace, temp.index, traffic)?;
@@ -142,7 +178,8 @@ pub(super) fn join(
         let on_parent = open(&context.host, parent.index, traffic)?;
         sockets.push(on_parent);
     }
-    Ok(PacketSockets { sockets, link: temp.index, mac: interface.mac, temp_link })
+    let link = temp.index;
+    Ok(PacketSockets::new(sockets, link, interface.mac, temp_link))
 }
 
 /// Opens a packet socket on `link` in `namespace`. It filters in the kernel, because a parent may receive millions of
