@@ -1,9 +1,38 @@
-//! API types for the encryption of overlays.
+//! API types for the encryption of overlays, and the advice for those that are unencrypted by accident.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+
+use crate::{Runtime, Settings, option};
+
+/// Returns whether a network's `options` say whether to encrypt it.
+pub(crate) fn is_specified(options: &BTreeMap<String, String>) -> bool {
+    options.keys().any(|key| option::canonical_key(key) == option::ENCRYPTED.key)
+}
+
+/// Returns whether a network is an overlay that could be encrypted and is not, although nobody asked for that.
+pub fn is_unencrypted_by_default(settings: &Settings, options: &BTreeMap<String, String>) -> bool {
+    settings.driver.has_stored_peers() && !settings.encrypted && !is_specified(options)
+}
+
+/// Returns the hint for such an overlay, given its name and its labels.
+pub fn recreate_hint(name: &str, labels: &BTreeMap<String, String>) -> String {
+    let creator = [Runtime::Docker, Runtime::Podman].into_iter().find(|it| labels.contains_key(&it.network_label()));
+    let removal = match creator {
+        Some(Runtime::Docker) => {
+            format!("`docker network rm {name}` or `docker compose down` on each host that has it")
+        }
+        Some(_) => format!("`podman network rm {name}` on each host that has it, then `trunkline network rm {name}`"),
+        None => format!("`trunkline network rm {name}`"),
+    };
+    format!(
+        "to encrypt it, remove its containers, run {removal}, and create it again in the same way; to keep it as it is \
+         without this warning, create it with -o encrypted=false"
+    )
+}
 
 /// The cluster's encryption settings, and this host's WireGuard tunnel.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -213,8 +213,7 @@ impl Network {
 
     /// Returns whether the network was created with `encrypted=false`, which overrides the cluster's default.
     pub fn opts_out_of_encryption(&self) -> bool {
-        let is_given = self.options.keys().any(|key| crate::option::canonical_key(key) == crate::option::ENCRYPTED.key);
-        is_given && !self.settings.encrypted
+        crate::encryption::is_specified(&self.options) && !self.settings.encrypted
     }
 
     /// Returns the required features that this version does not support. A network requires each option that it sets.

@@ -144,8 +144,11 @@ options! {
     DAD = declaration::option("dad", LAN, Boolean, Live);
 
     /// Encrypt the traffic between hosts with WireGuard. Any value other than `false`, `no`, `off` or `0` enables it.
-    /// If omitted, the cluster's default applies. Cannot be combined with `remote` or `group`
-    ENCRYPTED = declaration::option("encrypted", OVERLAY, Boolean, Fixed).alias("secure");
+    /// `trunkline cluster update` changes the default. Cannot be combined with `remote` or `group`
+    ENCRYPTED = declaration::option("encrypted", OVERLAY, Boolean, Fixed)
+        .alias("secure")
+        .default_note("true in a cluster from `trunkline cluster init`, and otherwise false")
+        .default("false");
 
     /// VXLAN network identifier. If you give a list, only the first entry is used
     VXLANID_LIST = declaration::option("vxlanid_list", OVERLAY, Text("VNI"), Fixed)

@@ -1,7 +1,7 @@
 //! The cluster's default for overlays that are created without the `encrypted` option.
 
 use model::view::Finding;
-use model::{FindingCode, Network, NetworkSpec, Resolved, Subject, option};
+use model::{FindingCode, Network, NetworkSpec, Resolved, Subject, encryption, option};
 use store::{EventKind, Txn};
 
 use crate::context::Context;
@@ -35,14 +35,14 @@ impl WireguardManager {
 
     /// Warns if traffic to other hosts is unencrypted against the default, although nobody asked for that.
     pub(super) fn check_default(&self, cx: &Context, network: &Network) -> Option<Finding> {
-        let is_plain = network.settings.driver.has_stored_peers() && !network.settings.encrypted;
-        let is_unexpected = is_plain && !network.opts_out_of_encryption() && self.cached_default(cx);
+        let is_plain = encryption::is_unencrypted_by_default(&network.settings, &network.options);
+        let is_unexpected = is_plain && self.cached_default(cx);
         if !is_unexpected || cx.registry.lock().remote.on(&network.id).is_empty() {
             return None;
         }
 
-        let message = "traffic between hosts is not encrypted, unlike on new overlays; hint: recreate the network, \
-                       with -o encrypted=false if that is intended";
+        let hint = encryption::recreate_hint(network.name.as_str(), &network.labels);
+        let message = format!("traffic between hosts is not encrypted, unlike on new overlays; hint: {hint}");
         Some(Finding::new(FindingCode::OverlayNotEncrypted, Subject::Network, &network.name, message))
     }
 

@@ -169,3 +169,24 @@ fn external_store_has_a_status_but_cannot_be_managed() {
         cluster.assert_fails(0, &format!("cluster {command}"), &["cluster_state", "external store"]);
     }
 }
+
+#[test]
+fn init_and_join_list_the_overlays_that_stay_unencrypted() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::encrypting(&underlay, &[]);
+    cluster.ok(0, "network create -d overlay --subnet 10.1.0.0/24 older");
+    cluster.ok(0, "network create -d overlay --subnet 10.2.0.0/24 -o encrypted=false chosen");
+
+    let init = cluster.cli(0, "cluster init");
+    let join = cluster.cli(1, &format!("cluster join {}", token_in(&init.stdout)));
+    for output in [init, join] {
+        assert!(output.success(), "{output}");
+        assert!(output.stderr.contains("overlay older is not encrypted"), "{output}");
+        assert!(!output.stderr.contains("chosen"), "{output}");
+    }
+
+    for host in 0..2 {
+        cluster.ok(host, &format!("run -d --name app{host} --net older sleep 1000"));
+    }
+    until!(cluster.cli(0, "status").stdout.contains("overlay_not_encrypted"));
+}

@@ -143,6 +143,8 @@ fn init(args: &InitArgs, session: &Session) -> Result<(), Error> {
         output::warn(&format!("new overlays are not encrypted, because this host had that turned off; hint: {hint}"));
     }
 
+    encryption::warn_about_older_overlays(session)?;
+
     let token = session.daemon()?.send(&call::create_token(&TokenRequest::default()))?;
     let address = view.hosts.iter().find_map(|host| host.address).map(|address| address.to_string());
     args.output.print(&format!("Created a cluster on {}.\n", address.unwrap_or_default()), &token)
@@ -161,7 +163,8 @@ fn join(args: &JoinArgs, session: &Session) -> Result<(), Error> {
         let note = host.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
         output::line(&format!("Joined the cluster as a {}{note}.", host.role))?;
     }
-    status::print_summary(&view)
+    status::print_summary(&view)?;
+    encryption::warn_about_older_overlays(session)
 }
 
 fn leave(args: &LeaveArgs, session: &Session) -> Result<(), Error> {

@@ -78,7 +78,7 @@ pub(super) const COMMON_OPTIONS: [&str; 5] = ["parent", "dhcp", "dns", "host_acc
 fn option_entry(option: &DriverOption) -> Entry {
     Entry::new(format!("{}={}", option.key, option.values), option.help)
         .detail("Drivers", Some(option.drivers.join(", ")))
-        .detail("Default", option.default.or(option.default_note).map(literal))
+        .detail("Default", option.default_note.or(option.default).map(literal))
         .detail("Update", Some(update_rule(option.update).to_owned()))
         .detail("Alias", option.alias.map(literal))
 }
