@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use engine::StoreMonitor;
 use model::FindingCode::{self, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
 use model::view::Finding;
-use model::{ErrorCode, HostId, Subject};
+use model::{HostId, Subject};
 use serde::{Deserialize, Serialize};
 use store::Txn;
 
@@ -20,7 +20,7 @@ use crate::plan::VOTERS;
 use crate::records::{self, Member};
 use crate::state::State;
 use crate::upgrade::VersionChange;
-use crate::{connection_requirements, redundancy, relocation, system};
+use crate::{connection_requirements, expiry, redundancy, relocation, system};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that a member gets to learn of the leader, as after an election or its own restart.
@@ -223,6 +223,12 @@ pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
     let members: Vec<_> = state.directory.members.iter().zip(responses).collect();
 
     system::in_parallel(&members, |(member, (participation, answer))| {
+        // An established connection outlasts its certificate, so such a member may still take part in the store.
+        if *participation == Participation::Silent
+            && let Some(finding) = answer.as_ref().err().and_then(|error| expiry::of_peer(&member.name, error))
+        {
+            return Health { online: false, reported: Some(finding.code), finding: Some(finding) };
+        }
         if has_leader && *participation == Participation::Leaderless && stays_leaderless(node, member) {
             let fault = answer.clone().ok().flatten().filter(|fault| fault.code == StoreDiskFull);
             let fault = fault.unwrap_or_else(|| cut_off(member));
@@ -281,7 +287,6 @@ fn unresponsive(node: &Node, member: &Member, answer: &Result<Option<Fault>>) ->
         }
         Ok(_) if node.state().authority.is_none() => format!("run `trunkline check` on {name}"),
         Ok(_) => format!("it may be waiting for the other voters; otherwise check that {requirements}"),
-        Err(error) if error.code == ErrorCode::ClockSkew => format!("check both clocks: {}", error.cause()),
         Err(_) => format!(
             "{name} is unreachable from here, so check this host's own network first. Then start {name}, and check \
              that {requirements}. Confirm from another machine that it is really off. If it is permanently gone, {}",
@@ -312,6 +317,9 @@ fn replacement_hint(node: &Node, lost: &Member) -> String {
 impl StoreMonitor for Node {
     fn local_findings(&self) -> Vec<Finding> {
         let state = self.state();
+        if let Some(finding) = expiry::of_this_host(&state) {
+            return vec![finding];
+        }
         let Some(fault) = failure(self) else { return Vec::new() };
         let Some(member) = state.own_member() else { return Vec::new() };
         vec![relocation::of_member(self, &state, member).unwrap_or_else(|| fault.finding(self, member))]
@@ -319,6 +327,11 @@ impl StoreMonitor for Node {
 
     fn findings(&self) -> Vec<Finding> {
         let state = self.state();
+        // The other hosts then reject this one, or the reverse, which says nothing about them.
+        if let Some(finding) = expiry::of_this_host(&state) {
+            return vec![finding];
+        }
+
         let members = survey(self, &state);
         let is_cut_off = members.iter().all(|health| !health.online && health.reported.is_none());
 
@@ -326,6 +339,7 @@ impl StoreMonitor for Node {
         if is_cut_off {
             found.extend(relocation::of_client(self, &state));
         }
+        found.extend(expiry::of_absent_clients(self, &state));
         found.extend(redundancy::warning(self));
         found
     }

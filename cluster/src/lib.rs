@@ -30,6 +30,7 @@ mod commands;
 mod control;
 mod error;
 mod etcd;
+mod expiry;
 mod firewall;
 mod health;
 mod node;
@@ -49,6 +50,7 @@ pub use commands::{Advertised, Cluster, ManagedStore, Settings};
 pub use control::fuzzing;
 pub use control::query::{Queries, Service, Sink};
 pub use error::Error;
+pub use etcd::repetitions::filter_store_log;
 pub use state::is_configured;
 pub use trust::token::Token;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::Engine;
-use model::FindingCode::{StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
+use model::FindingCode::{CertificateInvalid, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
 use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
 use model::view::{Finding, HostView, StoreState};
 
@@ -14,7 +14,7 @@ use crate::records::{self, Enrollment, Member, Presence};
 use crate::state::State;
 use crate::trust::authority::Details;
 use crate::trust::{Serial, authority};
-use crate::{node, redundancy, system, trust};
+use crate::{expiry, node, redundancy, system, trust};
 
 const TRAFFIC: &str = "Running containers stay connected";
 const UNENROLLED: &str = "The store was recovered, and this host has no certificate for it yet. If this persists, run \
@@ -87,16 +87,20 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         }
     }
 
+    let invalid_certificate = expiry::of_this_host(&state);
     let (tolerated, summary) = if state.host.revoked {
         (0, "This host was removed from the cluster. Run `trunkline cluster leave` to use it on its own.".into())
     } else if !state.has_store_certificate() {
         (0, UNENROLLED.to_owned())
+    } else if invalid_certificate.is_some() {
+        (0, format!("This host's certificate is not valid at its current time. {TRAFFIC}."))
     } else {
         tolerance(&hosts, quorum)
     };
 
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
     let mut warnings = warnings(&state, engine, expiry);
+    warnings.extend(invalid_certificate.as_ref().map(finding_warning));
     let faults = health.iter().filter(|health| health.reported.is_some()).filter_map(|health| health.finding.clone());
     warnings.extend(faults.chain(redundancy::warning(node)).map(|finding| finding_warning(&finding)));
     if quorum {
@@ -247,10 +251,17 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         .collect::<Vec<_>>()
         .join(" and ");
 
+    let rejecting = faulty.iter().filter(|host| host.store_problem == Some(CertificateInvalid));
+    let rejecting = Vec::from_iter(rejecting.map(|host| host.name.as_str()));
+
     let summary = if !full.is_empty() {
         // The data is intact, so a recovery could only lose changes.
         let effect = if quorum { "which puts the store at risk" } else { "and the store has no quorum" };
         format!("The disk on {full} is full, {effect}. {TRAFFIC}. Free some space there.")
+    } else if !rejecting.is_empty() {
+        // The host is running, so neither a removal nor a recovery would help.
+        let names = rejecting.join(" and ");
+        format!("This host cannot connect to {names}, because one side rejects the other's certificate. {TRAFFIC}.")
     } else if !quorum {
         let copies = [&up[..], &learners].concat().join(" or ");
         let place =
@@ -304,9 +315,7 @@ fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {
         warnings.push(reason);
     }
 
-    if expiry <= system::now() {
-        warnings.push("this host's certificate has expired; hint: check its clock, or leave and join again".to_owned());
-    } else if expiry - system::now() < state.directory.cert_lifetime / 4 {
+    if expiry.checked_sub(system::now()).is_some_and(|left| left < state.directory.cert_lifetime / 4) {
         warnings.push("this host's certificate could not be renewed; hint: see the daemon's log".to_owned());
     }
     warnings

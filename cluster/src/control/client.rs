@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::{ErrorCode, HostId};
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig, ClientConnection, StreamOwned};
+use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -66,8 +66,11 @@ impl Remote {
         let mut stream = self.open(limit)?;
         stream.sock.reset(limit);
 
-        stream::send(&mut stream, request).map_err(|error| self.explain(&error))?;
+        // In TLS 1.3, the server checks the client's certificate after the client has finished its handshake. If it has
+        // rejected the certificate and closed the connection, the request fails, and only its alert says why.
+        let sent = stream::send(&mut stream, request);
         let response = stream::receive(&mut stream, MAX_RESPONSE_BYTES).map_err(|error| self.explain(&error))?;
+        sent.map_err(|error| self.explain(&error))?;
         let response: Result<T> = serde_json::from_slice(&response)?;
         Ok((response?, stream))
     }
@@ -106,6 +109,14 @@ impl Remote {
                 ErrorCode::ClockSkew,
                 format!("the certificate of {address} is not valid at this host's time; hint: check both clocks"),
             ),
+            // rustls sends the same alert for a certificate that is not valid yet.
+            Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => (
+                ErrorCode::ClockSkew,
+                format!(
+                    "{address} rejects this host's certificate as expired or not valid yet; hint: check both clocks, \
+                     and run `trunkline check`"
+                ),
+            ),
             _ if error.kind() == io::ErrorKind::UnexpectedEof => {
                 (ErrorCode::ClusterUnreachable, format!("{address} closed the connection; hint: try again"))
             }
@@ -140,12 +151,13 @@ pub(crate) fn connect_error(address: IpAddr, port: u16, cause: io::ErrorKind) ->
 
 /// Calls `attempt` for each host until one responds, and returns that response even if it is an error.
 ///
-/// If none responds, returns the first failure.
+/// If none responds, returns the first failure. A host with a wrong clock has not received the request either.
 pub(crate) fn first_response<H, T>(hosts: &[H], mut attempt: impl FnMut(&H) -> Result<T>) -> Result<T> {
     let mut first = None;
     for host in hosts {
         match attempt(host) {
             Err(error) if error.code == ErrorCode::ClusterUnreachable => first = first.or(Some(error)),
+            Err(error) if error.code == ErrorCode::ClockSkew => first = Some(error),
             outcome => return outcome,
         }
     }

@@ -25,9 +25,9 @@ const TAIL_LINES: &str = "3000";
 
 /// The fields of an entry that never quote a client.
 #[derive(Deserialize)]
-struct Entry {
-    level: String,
-    msg: String,
+pub(super) struct Entry {
+    pub(super) level: String,
+    pub(super) msg: String,
 }
 
 /// A line in the journal; see systemd.journal-fields(7).

@@ -8,6 +8,7 @@ mod disk;
 pub(crate) mod failures;
 mod log;
 mod process;
+pub(crate) mod repetitions;
 pub(crate) mod settings;
 mod tree;
 

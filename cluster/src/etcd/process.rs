@@ -67,7 +67,34 @@ impl Etcd {
             system::ignore_missing(fs::remove_file(&link)).map_err(Error::io("create", &link))?;
             std::os::unix::fs::symlink(target, &link).map_err(Error::io("create", &link))?;
         }
-        self.service.start(self.command()?).map_err(failed)
+        self.service.start(self.command()?).map_err(|error| self.unusable_program().unwrap_or_else(|| failed(error)))
+    }
+
+    /// Returns an error if systemd could not execute etcd, although the daemon can. That happens to a download that was
+    /// moved into place, which keeps its mode and the SELinux label of the user's home directory.
+    fn unusable_program(&self) -> Option<Error> {
+        if self.service.runner != Runner::Systemd {
+            return None;
+        }
+        // Status 203 is `EXIT_EXEC`; see systemd.exec(5).
+        if !output("systemctl", &["show", "--property=ExecStartPre", IDENTITY.unit]).contains("status=203") {
+            return None;
+        }
+
+        let search_path = std::env::var_os("PATH")?;
+        let mut candidates = std::env::split_paths(&search_path).map(|directory| directory.join(IDENTITY.program));
+        let program = candidates.find(|path| path.is_file())?;
+        let program = program.display();
+        let relabel = if Path::new("/sys/fs/selinux/enforce").exists() {
+            format!(" and `restorecon {program}`")
+        } else {
+            String::new()
+        };
+        let message = format!(
+            "systemd cannot run {program} as user {}; hint: run `chmod 755 {program}`{relabel}, and try again",
+            IDENTITY.unit
+        );
+        Some(Error::new(ErrorCode::EtcdFailed, message))
     }
 
     fn command(&self) -> Result<Command> {

@@ -29,6 +29,7 @@ mod runtimes;
 mod startup;
 mod system;
 
+pub use ::cluster::filter_store_log;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};
 pub use engine::{check_store_format, describe_unique_key, is_in_use, is_shared_record, promote_store, validate_write};
 pub use error::Error;

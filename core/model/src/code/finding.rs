@@ -16,6 +16,7 @@ const ATTACHMENT: &[FindingCode] = &[
     FindingCode::UpdateIncomplete,
     FindingCode::NetworkUnsupported,
     FindingCode::AddressConflict,
+    FindingCode::HostCopied,
     FindingCode::AddressOutsideLan,
     FindingCode::DhcpSubnetChanged,
     FindingCode::EndpointNotReady,
@@ -41,11 +42,22 @@ const UPLINK: &[FindingCode] = &[
 const DNS_SERVER: &[FindingCode] = &[FindingCode::DnsNotRunning, FindingCode::DnsRedirectBroken];
 
 /// A host is cut off from the cluster.
-const ISOLATION: &[FindingCode] =
-    &[FindingCode::UnderlayDown, FindingCode::HostRemoved, FindingCode::HostAddressChanged];
+const ISOLATION: &[FindingCode] = &[
+    FindingCode::UnderlayDown,
+    FindingCode::HostRemoved,
+    FindingCode::HostAddressChanged,
+    FindingCode::CertificateInvalid,
+];
 
 /// Another host's daemon is not running.
 const HOST_DOWN: &[FindingCode] = &[FindingCode::HostUnreachable, FindingCode::HostDaemonUnreachable];
+
+impl FindingCode {
+    /// Returns whether the code means that a parent interface is missing, is down or has no carrier.
+    pub fn is_unusable_parent(self) -> bool {
+        PARENT.contains(&self)
+    }
+}
 
 finding_codes! {
     /// A stable identifier for a problem that Trunkline detected.
@@ -53,13 +65,14 @@ finding_codes! {
         // Networks and parent interfaces
         ParentMissing = "parent_missing",
             "The parent interface does not exist.",
-            "Create or reconnect the interface. The network recovers automatically.";
+            "Create or reconnect the interface, and the network recovers automatically. To use another interface, run \
+             `trunkline setup --parent INTERFACE`.";
         ParentDown = "parent_down",
             "The parent interface is administratively down.",
-            "Run `ip link set PARENT up`.";
+            "Run `ip link set PARENT up`. To use another interface, run `trunkline setup --parent INTERFACE`.";
         ParentNoCarrier = "parent_no_carrier",
             "The parent interface has no carrier.",
-            "Check the cable and the switch port.";
+            "Check the cable and the switch port. If the cable has moved, run `trunkline setup --parent INTERFACE`.";
         ParentAddressLost = "parent_address_lost",
             "The host has lost its own IPv4 address on the parent interface.",
             "Apply the host's network configuration again. To move the NIC into a bridge, reboot, or first run \
@@ -115,7 +128,8 @@ finding_codes! {
             "Docker uses the network, but the relay that serves Docker's plugin API is not running.",
             "Run `trunkline install --docker`, or remove the Docker network.";
         DockerNetworkMissing = "docker_network_missing",
-            "Docker no longer has the network from `trunkline setup`, usually because of `docker system prune`.",
+            "Docker no longer has a network, usually because of `docker system prune`, or because its data was \
+             deleted.",
             "Run `trunkline setup` again, or remove the network with `trunkline network rm`.";
         DockerNetworkPruned = "docker_network_pruned",
             "Docker no longer has the network from `trunkline setup`, but only exposed services use it, and they work.",
@@ -135,7 +149,8 @@ finding_codes! {
              --ip-range`. A larger subnet takes a new network.";
         AddressConflict = "address_conflict",
             "Another device or the host itself uses a container's IP address.",
-            "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
+            "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.",
+            caused_by: [&[Self::HostCopied]];
         AddressNotPinned = "address_not_pinned",
             "Docker does not identify a container, so it can swap addresses with one that starts with it.",
             "Add the line from the hint, or use Docker 29 or later with Trunkline's IPAM driver.",
@@ -232,7 +247,7 @@ finding_codes! {
             "Restart the container if the daemon does not recreate the interface. For an exposed service, run \
              `trunkline network disconnect NETWORK CONTAINER` instead, and the daemon attaches it again.";
         EndpointEvicted = "endpoint_evicted",
-            "A running container lost its interface because this host was removed or its address failed over.",
+            "A running container lost its interface because this host was removed, or another host has its address.",
             "Restart the container, or connect it to the network again.";
         ContainerStartFailed = "container_start_failed",
             "Docker or Podman could not start a container that uses a Trunkline network.",
@@ -326,7 +341,7 @@ finding_codes! {
         OverlayNotEncrypted = "overlay_not_encrypted",
             "The cluster encrypts new overlays, but this one is older, or a hostile host created it.",
             "Recreate the network. To keep it unencrypted without this warning, add `-o encrypted=false`.",
-            severity: Advice;
+            severity: Warning;
         WireguardUserspace = "wireguard_userspace",
             "Encrypted overlays use wireguard-go, which is much slower than the kernel's WireGuard.",
             "Install the WireGuard kernel module and reboot. For an LXC container, load the module on its host.",
@@ -389,6 +404,13 @@ finding_codes! {
         DuplicateHostId = "duplicate_host_id",
             "Another running host has this host's ID, because it was cloned and started during a store outage.",
             "Reboot the clone while the original is running.";
+        HostCopied = "host_copied",
+            "Another machine uses the MAC addresses of this host's containers, so one of the two is probably a copy.",
+            "Shut down the copy, or reset it with the commands in the hint. Do not run them on the original.";
+        CertificateInvalid = "certificate_invalid",
+            "A host of a managed cluster runs, but its certificate has expired, or its clock is so wrong that it or \
+             its peers reject a valid one.",
+            "Correct the clock. If the certificate has really expired, let the host leave the cluster and join again.";
         DuplicateHostName = "duplicate_host_name",
             "Several running hosts have the same name, so that name is ambiguous.",
             "Give each host a unique `host_name` and restart its daemon.";
@@ -429,7 +451,8 @@ finding_codes! {
             caused_by: [ISOLATION, &[Self::StoreMemberDown, Self::StoreMemberDamaged, Self::StoreDiskFull]];
         StoreAccessDenied = "store_access_denied",
             "The shared store refuses this host's token, password or certificate, or grants it too little.",
-            "Correct the credentials. They must allow writing Trunkline's keys and, in Consul, sessions.";
+            "Correct the credentials. They must allow writing Trunkline's keys and, in Consul, sessions.",
+            caused_by: [&[Self::CertificateInvalid]];
         InvalidRecord = "invalid_record",
             "A stored record is invalid and was skipped.",
             "Run `trunkline gc` to repair or remove it. Stop any containers that depend on it first.";

@@ -10,6 +10,7 @@ mod daemon;
 mod dns;
 mod document;
 mod endpoint;
+mod etcd;
 mod events;
 mod exec;
 mod explain;
@@ -237,6 +238,9 @@ enum Command {
     /// Run the Docker plugin's services
     #[command(hide = true)]
     Plugin,
+    /// Run the etcd of a managed cluster
+    #[command(hide = true)]
+    Etcd(etcd::Args),
 }
 
 impl Cli {
@@ -291,6 +295,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Completions(args) => document::completions(&args),
         Command::Man(args) => document::man(&args),
         Command::Plugin => plugin::run(),
+        Command::Etcd(args) => etcd::run(&args),
     }
 }
 

@@ -8,7 +8,7 @@ use testkit::until;
 
 use super::{attach, client_store, etcdctl, last_removal, request, state, voter_and_client};
 use crate::fixtures::advice;
-use crate::fixtures::cluster::Underlay;
+use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, roles};
 
 #[test]
@@ -212,4 +212,26 @@ fn removal_lists_the_networks_of_a_client() {
     assert_eq!(etcdctl(&cluster, 0, "get --prefix trunkline/v1/claim").stdout.trim(), "");
     advice::run(&cluster.daemons[0], &removal.stderr, "network rm --force trap");
     until!(cluster.ok(0, "network ls -q").is_empty());
+}
+
+#[test]
+fn host_that_rejects_certificates_is_not_called_unreachable() {
+    let underlay = Underlay::new(2);
+    let mut cluster = voter_and_client(&underlay, "cluster init");
+    let library = crate::fixtures::faketime_library();
+    let future = [("LD_PRELOAD", library.to_str().unwrap()), ("FAKETIME", "+5y"), ("DONT_FAKE_MONOTONIC", "1")];
+    cluster.daemons[1].stop().unwrap();
+    cluster.daemons[1].launch_with_env(&future).unwrap();
+
+    let check = |cluster: &Cluster<'_>, host| cluster.cli(host, "check --format json").stdout;
+    until!(check(&cluster, 1).contains("certificate_invalid"));
+    until!(check(&cluster, 0).contains("certificate_invalid"));
+    let seen_by_voter = check(&cluster, 0);
+    for advice in ["unreachable", "cluster remove", "cluster recover"] {
+        assert!(!seen_by_voter.contains(advice), "{seen_by_voter}");
+    }
+
+    cluster.daemons[1].stop().unwrap();
+    cluster.daemons[1].launch().unwrap();
+    until!(cluster.cli(0, "check").success() && cluster.cli(1, "check").success());
 }

@@ -1,7 +1,7 @@
 //! One machine of a site, with the package, Docker and Podman.
 
+use std::env;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use serde_json::Value;
 use testkit::{Host, Machine};
@@ -51,11 +51,6 @@ fn package() -> PathBuf {
     env::var_os("TRUNKLINE_DEB").expect("TRUNKLINE_DEB is not set; run `cargo xtask test`").into()
 }
 
-fn faketime_library() -> PathBuf {
-    let mut candidates = fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path().join("faketime"));
-    candidates.find(|path| path.is_dir()).expect("libfaketime is not installed").join("libfaketimeMT.so.1")
-}
-
 impl<'h> Node<'h> {
     /// Creates the machine, and leaves it off.
     pub(super) fn new(host: &'h Host) -> Self {
@@ -66,7 +61,8 @@ impl<'h> Node<'h> {
             "/etc/systemd/system/privacy.service",
             &PRIVACY_UNIT.replace("HOST", &format!("1{}", &host.name()[1..])),
         );
-        let hold = format!("ExecStart=\nExecStart=sh -c 'while [ -e {STORE_HOLD_FILE} ]; do sleep 1; done; exec etcd'");
+        let wait = format!("while [ -e {STORE_HOLD_FILE} ]; do sleep 1; done");
+        let hold = format!("ExecStart=\nExecStart=sh -c '{wait}; exec trunkline etcd'");
         node.extend_service("trunkline-store", "hold", &hold);
         node
     }
@@ -75,7 +71,7 @@ impl<'h> Node<'h> {
     pub(super) fn add_fake_clock(&self) {
         self.write(CLOCK_FILE, "+0");
         // Sharing its directory would stack too many overlays if the tests run in a container.
-        self.on_disk(FAKETIME, &format!("cp {} $0", faketime_library().display()));
+        self.on_disk(FAKETIME, &format!("cp {} $0", crate::fixtures::faketime_library().display()));
         let settings = format!(
             "Environment=LD_PRELOAD={FAKETIME} FAKETIME_TIMESTAMP_FILE={CLOCK_FILE} FAKETIME_CACHE_DURATION=1 \
              DONT_FAKE_MONOTONIC=1"

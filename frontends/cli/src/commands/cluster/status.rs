@@ -96,6 +96,7 @@ fn store_state(host: &ClusterHost) -> &'static str {
         (Some(FindingCode::StoreDiskFull), _) => "disk full",
         (Some(FindingCode::StoreDiskSlow), _) => "slow disk",
         (Some(FindingCode::StoreMemberDamaged), _) => "damaged",
+        (Some(FindingCode::CertificateInvalid), _) => "certificate rejected",
         (Some(_), _) => "down",
         (None, Some(true)) => "online",
         (None, Some(false)) => "unreachable",
