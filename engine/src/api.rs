@@ -266,6 +266,16 @@ impl Engine {
         update::update_network(&self.cx, &self.managers, reference, update, dry_run)
     }
 
+    /// Moves a macvlan or ipvlan network to the interface `parent`, on this host only. Its running containers keep
+    /// their MAC and IP addresses. With `dry_run`, only validates and reports the change.
+    ///
+    /// # Errors
+    ///
+    /// Fails without changing anything if `parent` is missing, has no carrier, or cannot carry the network.
+    pub fn move_network(&self, reference: &str, parent: &str, dry_run: bool) -> Result<NetworkUpdated, Error> {
+        crate::reconcile::moves::move_network(&self.cx, &self.managers, reference, parent, dry_run)
+    }
+
     /// Creates, updates or replaces the network `name` so that it follows a container runtime's definition.
     ///
     /// # Errors

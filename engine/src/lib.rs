@@ -82,6 +82,7 @@ pub use managers::floating::FloatingIpHolders;
 pub use managers::multicast::MulticastStats;
 pub use managers::overlay::Counters;
 pub use managers::policy::handle::Policies;
+pub use managers::probe::duplicates::DuplicateMac;
 pub use managers::stats::Traffic;
 pub use managers::wireguard::handle::Encryption;
 pub use networks::podman::{podman_has_net_admin, runtime_instruction};

@@ -18,7 +18,7 @@ use crate::observation::{Block, Class, Flow, Route, Space};
 use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind, step};
 
 /// The prefixes of the names of the nftables tables that enforce policies.
-const TABLE_PREFIXES: [&str; 2] = ["trunkline-policy", "trunkline-docker-ports"];
+const TABLE_PREFIXES: [&str; 2] = [plan::nft::sandbox::NAME_PREFIX, plan::nft::docker_ports::NAME];
 /// The most rules that a step lists as evidence.
 const MAX_LISTED: usize = 5;
 

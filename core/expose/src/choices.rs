@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Container, Decision, GivenUrl, Identity, Lan, NameHistory, Service, Target};
 
 /// The network that `trunkline setup` creates.
-pub const DEFAULT_NETWORK: &str = "lan";
+pub const DEFAULT_NETWORK: &str = model::setup::DEFAULT_NETWORK;
 
 /// The number of names above which those of removed containers are forgotten.
 const MAX_NAMES: usize = 512;

@@ -29,8 +29,11 @@ use plan::routed::Uplink;
 use crate::Error;
 use crate::context::Context;
 use crate::diagnosis::peer_tunnels::Tunnels;
+use crate::docker::{binding, runtime_names};
+use crate::interfaces::replacement::Replacements;
 use crate::managers::board::outcome::{Fault, Outcome};
 use crate::managers::dhcp::server_check;
+use crate::managers::probe::duplicates::DuplicateMac;
 use crate::managers::set::Managers;
 use crate::networks::uplink;
 use crate::views::hosts;
@@ -150,6 +153,38 @@ impl Diagnosis<'_> {
     /// Returns whether one of Docker's networks on this host uses `network`.
     pub fn is_in_docker(self, network: &NetworkId) -> bool {
         self.cx.registry.lock().runtimes.bindings.values().any(|binding| binding.network == *network)
+    }
+
+    /// Returns how to move the networks on `parent` to the interface that has the default route, if there is one that
+    /// may lead to the same LAN.
+    pub fn replacement_advice(self, parent: &str) -> Option<String> {
+        Replacements::read(self.cx).ok()?.advice(self.cx, &parent.parse().ok()?)
+    }
+
+    /// Probes the LAN again for the MAC addresses that another machine was found to share with this host's containers,
+    /// and returns those that it still uses.
+    pub fn duplicate_macs(self) -> Vec<DuplicateMac> {
+        self.managers.probe.confirm_duplicates(self.cx)
+    }
+
+    /// Returns one of the MAC addresses that prove this host to be the copy of another one, even if that is off now.
+    pub fn proof_of_copy(self) -> Option<DuplicateMac> {
+        let probe = &self.managers.probe;
+        probe.recorded_duplicates().into_iter().next().filter(|_| probe.is_copy(self.cx))
+    }
+
+    /// Returns the endpoints that were taken from containers, which may still be running.
+    pub fn evicted_endpoints(self) -> Vec<model::Endpoint> {
+        // `check` reports a record that cannot be read.
+        crate::schema::list(&*self.cx.local, crate::schema::EVICTED).unwrap_or_default()
+    }
+
+    /// Returns the IDs of the networks in this host's Docker, each with the Trunkline network that it uses.
+    pub fn docker_networks(self) -> Vec<(String, NetworkId)> {
+        let bound = runtime_names::bound_networks(self.cx).into_iter();
+        bound
+            .filter_map(|docker| Some((docker.id.clone(), binding::bound_network(self.cx, &docker.id).ok()?.id)))
+            .collect()
     }
 
     /// Lists the hosts that have endpoints on any network.

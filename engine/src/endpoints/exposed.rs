@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::endpoints::attach::{Workload, pipeline};
 use crate::endpoints::detach;
+use crate::interfaces::replacement::Replacements;
 use crate::managers::dns::mdns::container_at;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
@@ -76,7 +77,9 @@ impl<'a> Exposed<'a> {
         } else if let Some(parent) = &network.parent
             && self.host_addresses(Some(parent)).is_empty()
         {
-            let hint = "give it one, or connect the containers to that network instead";
+            let advice = Replacements::read(self.cx)?.advice(self.cx, parent);
+            let hint =
+                advice.unwrap_or_else(|| "give it one, or connect the containers to that network instead".into());
             format!("this host has no IPv4 address on {parent}, so its ports are not on network {name}; hint: {hint}")
         } else {
             return Ok(network);

@@ -4,6 +4,7 @@
 //!
 //! The interfaces of a network, an endpoint or a feature are created by the module of that topic.
 
+pub(crate) mod auto_parent;
 pub(crate) mod drift;
 pub(crate) mod guards;
 pub(crate) mod host_ip;
@@ -13,5 +14,6 @@ pub(crate) mod mac_filter;
 pub(crate) mod namespaces;
 pub(crate) mod podman_files;
 pub(crate) mod protect;
+pub(crate) mod replacement;
 pub(crate) mod sandbox;
 pub(crate) mod test_link;

@@ -7,8 +7,8 @@ use model::{ErrorCode, LinkName, NetworkSpec, Parent, Resolved, Subnet, join_hin
 
 use crate::Error;
 use crate::context::Context;
-use crate::interfaces::host_ip;
-use crate::networks::{auto_parent, inspect, mistakes};
+use crate::interfaces::{auto_parent, host_ip};
+use crate::networks::{inspect, mistakes};
 use crate::registry::addresses::pools::PendingPool;
 use crate::registry::runtime_networks::DOCKER_IPAM_LABEL;
 

@@ -122,8 +122,8 @@ fn check_name(registry: &Registry, name: &Name) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that a new network can share `parent` with the networks that already use it.
-fn check_parent_sharing(registry: &Registry, parent: &LinkName, settings: &Settings) -> Result<(), Error> {
+/// Checks that another network can share `parent` with the networks that already use it.
+pub(super) fn check_parent_sharing(registry: &Registry, parent: &LinkName, settings: &Settings) -> Result<(), Error> {
     check_ipvlan_dns(registry, parent, settings)?;
 
     let tenants: Vec<_> = registry

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use kernel::{HostAddress, Kernel};
 use model::{ErrorCode, LinkName, Network, NetworkId, NetworkSpec, Parent, ProvisionedLink, Resolved, Subnet};
-use plan::parent::HostLinks;
+use plan::parent::{HostLinks, ParentChoice};
 use plan::{LinkInfo, ObservedKind, parent};
 
 use crate::context::Context;
@@ -109,13 +109,13 @@ pub(super) fn inspect_host(
     Ok(HostFacts { id, choice, facts, avoid, ula: system::entropy()? })
 }
 
-/// Checks that `parent` can carry the endpoints of an existing network.
-pub(super) fn inspect_local_parent(cx: &Context, network: &Network, parent: &Parent) -> Result<(), Error> {
+/// Checks that `parent` can carry the endpoints of an existing network, and returns the interface that it stands for.
+pub(super) fn inspect_local_parent(cx: &Context, network: &Network, parent: &Parent) -> Result<ParentChoice, Error> {
     let spec = model::update::spec_of(network);
     let mut resolved = Resolved { parent: parent.clone(), ..spec.resolve()? };
     // Host access has its own checks at first use, and the host may not have its address yet.
     resolved.settings.host_access = false;
-    inspect_host(cx, network.id.clone(), &spec, &resolved).map(drop)
+    Ok(inspect_host(cx, network.id.clone(), &spec, &resolved)?.choice)
 }
 
 /// Checks that this host's interfaces support the settings that differ between `old` and `new`.

@@ -58,7 +58,7 @@ fn is_usable(cx: &Context, network: &Network) -> bool {
         return link.up;
     }
 
-    let requested = local_parent::chosen(cx, network).unwrap_or_else(|| network.requested_parent());
+    let requested = cx.registry.lock().current_parent(network);
     let lower = requested.base().and_then(|name| cx.kernel.host_link(name).unwrap_or_default());
     let is_recorded = cx.registry.lock().parents().contains_key(parent);
     cx.records.provisions_on_first_use() && !is_recorded && lower.is_some_and(|lower| lower.up)

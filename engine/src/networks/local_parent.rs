@@ -3,13 +3,14 @@
 //! Interface names differ between hosts, so the name in a network's record is only a default. A host's own choice is in
 //! its embedded store, and replaces that name in the registry.
 
-use model::{Network, NetworkId, Parent};
+use model::{LinkName, Network, NetworkId, Parent};
 use serde::{Deserialize, Serialize};
 use store::{Store, Txn};
 
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::networks::{auto_parent, inspect};
+use crate::interfaces::auto_parent;
+use crate::networks::inspect;
 use crate::registry::Registry;
 use crate::registry::addresses::address_space;
 use crate::schema::access;
@@ -19,7 +20,19 @@ use crate::{Error, schema};
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LocalParent {
     pub(crate) network: NetworkId,
-    parent: Parent,
+    pub(super) parent: Parent,
+    /// The parents from which the user has moved the network. A runtime's definition may still name one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) former: Vec<LinkName>,
+    /// Whether interfaces may still exist on a former parent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_moving: bool,
+}
+
+impl LocalParent {
+    fn new(network: &Network, parent: Parent) -> Self {
+        Self { network: network.id.clone(), parent, former: Vec::new(), is_moving: false }
+    }
 }
 
 pub(crate) fn key(network: &NetworkId) -> String {
@@ -27,7 +40,7 @@ pub(crate) fn key(network: &NetworkId) -> String {
 }
 
 pub(crate) fn load(cx: &Context) -> Result<(), Error> {
-    for LocalParent { network, parent } in schema::list(cx.local.as_ref(), schema::LOCAL_PARENTS)? {
+    for LocalParent { network, parent, .. } in schema::list(cx.local.as_ref(), schema::LOCAL_PARENTS)? {
         cx.registry.lock().set_local_parent(&network, parent);
     }
     Ok(())
@@ -35,7 +48,21 @@ pub(crate) fn load(cx: &Context) -> Result<(), Error> {
 
 /// Records this host's choice. The caller holds the network's lock.
 pub(super) fn remember(cx: &Context, network: &Network, parent: Parent) -> Result<(), Error> {
-    let record = LocalParent { network: network.id.clone(), parent };
+    let record = match read(cx, &network.id)? {
+        Some(earlier) => LocalParent { parent, ..earlier },
+        None => LocalParent::new(network, parent),
+    };
+    write(cx, network, record)
+}
+
+pub(super) fn read(cx: &Context, network: &NetworkId) -> Result<Option<LocalParent>, Error> {
+    let key = key(network);
+    let entry = cx.local.get(&key).map_err(Error::store("read", &key))?;
+    entry.map(|entry| schema::read(&key, &entry.value)).transpose()
+}
+
+/// Replaces this host's record for `network`. The caller holds the network's lock.
+pub(super) fn write(cx: &Context, network: &Network, record: LocalParent) -> Result<(), Error> {
     let txn = Txn::new().put(key(&network.id), schema::json(&record));
     access::commit_to(&*cx.local, "record the parent interface of network", &network.name, txn)?;
     cx.registry.lock().set_local_parent(&network.id, record.parent);
@@ -56,7 +83,7 @@ pub(crate) fn pin(local: &dyn Store, txn: Txn, network: &Network) -> Result<Txn,
     {
         parent = Parent::Named { name: name.clone(), steps: Vec::new() };
     }
-    Ok(txn.put(key, schema::json(&LocalParent { network: network.id.clone(), parent })))
+    Ok(txn.put(key, schema::json(&LocalParent::new(network, parent))))
 }
 
 pub(super) fn forget(cx: &Context, network: &Network) -> Result<(), Error> {
@@ -79,6 +106,15 @@ pub(super) fn resolve(cx: &Context, network: &Network, requested: &Parent) -> Re
             Some(parent) if parent.tags() == requested.tags() => Ok(parent),
             _ => auto_parent::resolve(cx, requested, &network.subnets),
         };
+    }
+
+    // Podman and CNI send their definition with every start. It must neither fail nor undo a move by the user.
+    if let Some(name) = requested.name()
+        && network.parent.as_ref() != Some(name)
+        && let Some(record) = read(cx, &network.id)?
+        && record.former.contains(name)
+    {
+        return Ok(record.parent);
     }
 
     // The definition may use an alternative name.

@@ -11,7 +11,6 @@
 //! What a feature adds to a network, such as an overlay's VXLAN interface, belongs to its module in
 //! [`crate::managers`].
 
-mod auto_parent;
 pub(crate) mod bridge_vlan;
 pub(crate) mod create;
 pub(crate) mod default_subnet;
@@ -25,6 +24,7 @@ pub(crate) mod local_parent;
 pub(crate) mod mistakes;
 pub(crate) mod parent;
 pub(crate) mod podman;
+pub(crate) mod relocate;
 pub(crate) mod remove;
 #[cfg(test)]
 mod tests;

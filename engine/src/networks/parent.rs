@@ -15,11 +15,12 @@ const ENETDOWN: i32 = 100;
 
 /// Creates the parent of a cluster network if it does not exist on this host yet.
 pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error> {
-    let Some(parent) = &network.parent else { return Ok(()) };
-    if !cx.records.provisions_on_first_use() {
-        return Ok(());
-    }
+    if cx.records.provisions_on_first_use() { provision(cx, network) } else { Ok(()) }
+}
 
+/// Creates the VLAN or dummy interface that is the network's parent, unless it exists or is already recorded.
+pub(crate) fn provision(cx: &Context, network: &Network) -> Result<(), Error> {
+    let Some(parent) = &network.parent else { return Ok(()) };
     if cx.registry.lock().parents().contains_key(parent) {
         return Ok(());
     }
@@ -28,7 +29,7 @@ pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error
         return Ok(());
     }
 
-    let requested = local_parent::chosen(cx, network).unwrap_or_else(|| network.requested_parent());
+    let requested = cx.registry.lock().current_parent(network);
     let _guard = cx.locks.take(parent_locks(cx, &requested));
     if cx.registry.lock().parents().contains_key(parent) {
         return Ok(());
@@ -42,7 +43,8 @@ pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error
         return Err(with_context(error));
     }
 
-    let parents = choice?.to_create;
+    let mut parents = choice?.to_create;
+    parent::avoid_tags(&mut parents, &provisioned);
     let txn = schema::put_parents(store::Txn::new(), &parents);
     cx.local.commit(txn).map_err(Error::store("record the parent interfaces of network", &network.name))?;
     cx.registry.lock().add_parents(&parents);

@@ -43,6 +43,10 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
     // Defer a rollback error, so that the remaining cleanup still runs.
     let mut outcome = if dry_run { Ok(()) } else { intents::roll_back_all(cx, managers, &stale) };
 
+    if managers.probe.settle(cx, is_requested, dry_run) {
+        let problem = "record of the host that this one was copied from, which no longer answers";
+        done.push(Finding::new(FindingCode::UnusedResource, Subject::Host, &cx.this_host.name, problem));
+    }
     done.extend(collect_parents(cx, dry_run)?);
     done.extend(managers.findings(|manager| manager.collect(cx, dry_run))?);
     done.extend(orphans::collect_orphaned_links(cx, dry_run)?);

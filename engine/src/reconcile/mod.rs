@@ -7,12 +7,13 @@
 //! `trunkline gc`.
 //!
 //! [`claim_audit`] finds claims that are missing or orphaned. Containers keep running when the store is lost, and
-//! [`restored`] adopts them after a restore.
+//! [`restored`] adopts them after a restore. [`moves`] recreates the interfaces of a network on a new parent.
 
 pub(crate) mod audit;
 pub(crate) mod claim_audit;
 pub(crate) mod intents;
 pub(crate) mod merged_networks;
+pub(crate) mod moves;
 pub(crate) mod recover;
 pub(crate) mod repair;
 pub(crate) mod restored;

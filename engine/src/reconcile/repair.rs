@@ -18,7 +18,7 @@ use crate::networks::update::rollout;
 use crate::networks::{bridge_vlan, local_parent, parent};
 use crate::nftables::Owner;
 use crate::port_filter::Readiness;
-use crate::reconcile::merged_networks;
+use crate::reconcile::{merged_networks, moves};
 use crate::registry::Registry;
 use crate::registry::host_gateway::{self, HostGateway};
 use crate::{Error, endpoints, findings, persist, request};
@@ -53,6 +53,7 @@ pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl
     for network in ready_networks(cx) {
         local_parent::follow_lan(cx, &network);
     }
+    moves::resume(cx);
     rollout::apply_pending_updates(cx, managers);
 
     cx.nftables.repair(&Owner::Host);

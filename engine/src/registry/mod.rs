@@ -289,6 +289,11 @@ impl Registry {
         self.local_parents.get(network)
     }
 
+    /// Returns the definition of the parent that this host uses for `network`.
+    pub(crate) fn current_parent(&self, network: &Network) -> Parent {
+        self.local_parent(&network.id).cloned().unwrap_or_else(|| network.requested_parent())
+    }
+
     /// Sets the parent that this host uses for `network`, which need not be loaded yet.
     pub(crate) fn set_local_parent(&mut self, network: &NetworkId, parent: Parent) {
         if let Some(known) = self.networks.get_mut(network) {

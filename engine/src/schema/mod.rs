@@ -26,7 +26,7 @@
 //!
 //! | Topic | Keys |
 //! |---|---|
-//! | This host | `host-id/`, `machine/`, `cloned/`, `dns-server/`, `egress/` |
+//! | This host | `host-id/`, `machine/`, `hardware/`, `cloned/`, `dns-server/`, `egress/` |
 //! | Networks | `parent/`, `local-parent/`, `bridge-vlan/`, `updating/`, `origin/`, `merged/` |
 //! | Endpoints | `address/`, `sandbox/`, `evicted/`, `expose/` |
 //! | DHCP | `lease/`, `lease6/`, `lan-settings/` |

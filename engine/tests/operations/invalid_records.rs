@@ -26,8 +26,18 @@ const INVALID_FIELDS: &[(&str, &str, &str)] = &[
 ];
 
 /// Records that may go unreported, because startup rewrites them or any value will do.
-const SELF_HEALING: &[&str] =
-    &["epoch/", "last-write/", "host-id/", "host/", "machine/", "egress/", "address-space/", " cache", "origin/"];
+const SELF_HEALING: &[&str] = &[
+    "epoch/",
+    "last-write/",
+    "host-id/",
+    "host/",
+    "machine/",
+    "hardware/",
+    "egress/",
+    "address-space/",
+    " cache",
+    "origin/",
+];
 
 /// A host with running containers and every kind of record.
 struct Host {

@@ -9,7 +9,7 @@ use model::cluster::{
 };
 use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
-use model::update::{NetworkUpdate, NetworkUpdated};
+use model::update::{NetworkMove, NetworkUpdate, NetworkUpdated};
 use model::view::{
     CheckReport, DryRun, EndpointView, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
     ParentView, PeerView, Pruned, SandboxView, Status, VersionView,
@@ -94,6 +94,12 @@ pub fn plan_network(spec: &NetworkSpec) -> Call<DryRun> {
 pub fn update_network(reference: &str, update: &NetworkUpdate, dry_run: bool) -> Call<NetworkUpdated> {
     let path = format!("{}?dry_run={dry_run}", path::fill(path::NETWORK, reference));
     Call { method: Method::PATCH, ..post(path, update) }
+}
+
+/// Moves a network to the interface `parent` on this host. With `dry_run`, only reports the change.
+pub fn move_network(reference: &str, parent: &str, dry_run: bool) -> Call<NetworkUpdated> {
+    let path = format!("{}?dry_run={dry_run}", path::fill(path::MOVE_NETWORK, reference));
+    post(path, &NetworkMove { parent: parent.to_owned() })
 }
 
 /// Creates a network from a container runtime's definition, or applies the changes in that definition.

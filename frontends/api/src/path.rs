@@ -26,6 +26,9 @@ pub const PRUNE: &str = "/v1/networks/prune";
 /// PATCH takes a [`model::update::NetworkUpdate`] and returns [`model::update::NetworkUpdated`], without changing
 /// anything if `?dry_run=true` is set. PUT applies a container runtime's [`model::NetworkSpec`].
 pub const NETWORK: &str = "/v1/networks/{reference}";
+/// POST takes a [`model::update::NetworkMove`] and returns [`model::update::NetworkUpdated`], without changing anything
+/// if `?dry_run=true` is set.
+pub const MOVE_NETWORK: &str = "/v1/networks/{reference}/move";
 /// POST takes a [`model::request::ConnectRequest`] and returns the new [`model::view::EndpointView`].
 pub const CONNECT: &str = "/v1/networks/{reference}/connect";
 /// POST takes a [`model::request::DisconnectRequest`] and returns the removed [`model::view::EndpointView`].

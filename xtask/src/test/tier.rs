@@ -114,6 +114,7 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     "expose::advice::explain_names_",
     "expose::advice::silent_docker_",
     "expose::lifetime::full_pool_",
+    "hardware::printed_command_",
     "host_access::hosts_with_and_without_",
     "idle_cost::idle_hosts_read_little_from_consul",
     "idle_cost::idle_hosts_read_little_from_etcd",

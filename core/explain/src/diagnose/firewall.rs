@@ -1,6 +1,7 @@
 //! Firewall rules, traffic control and the kernel's drop counters.
 
 use model::HostId;
+use plan::nft::{host_access, ports};
 
 use super::Leg;
 use crate::capture::ProbeCapture;
@@ -116,9 +117,9 @@ fn fix_for(cx: &RequestContext<'_>, site: &Site, state: &State, block: &Block) -
 
     let fix = if block.traffic_control {
         "Other traffic fills the queue. Reduce it, or raise the container's ingress_rate or egress_rate"
-    } else if block.location.contains("between_networks") {
+    } else if block.location.contains(ports::ROUTING_CHAIN) {
         "Connect to the container itself, or give it NET_ADMIN if it should route between its networks"
-    } else if block.location.contains("trunkline-host-access") {
+    } else if block.location.contains(host_access::NAME) {
         "Host access admits only traffic between the overlay and the host's address on it, and never to the ports \
          of the store or of Trunkline"
     } else {

@@ -105,9 +105,12 @@ fn of_endpoint(leg: &Leg<'_>, end: &PathEnd<'_>, endpoint: &EndpointView) -> Opt
         } else {
             format!("Restart {name}, or run `trunkline check` on its host")
         };
-        return Some(
-            Step::failed(StepKind::Interface, Cause::InterfaceMissing, cx.place(site), summary).defer_to_check(fix),
-        );
+        let step = Step::failed(StepKind::Interface, Cause::InterfaceMissing, cx.place(site), summary);
+        let parent = cx.inventory.network(&endpoint.network_id).filter(|_| site.host == cx.inventory.this);
+        return Some(match parent.and_then(|network| crate::known::replacement_fix(cx, &[&network.parent])) {
+            Some(replacement) => step.note("Its parent interface is unusable").with_fix(replacement),
+            None => step.defer_to_check(fix),
+        });
     };
     if let Some(step) = chain(leg, at) {
         return Some(step);
@@ -158,7 +161,8 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
     let link_set = |at: Interface<'_>, setting: &str| cx.run_at(at, &format!("ip link set {} {setting}", at.link.name));
 
     if let Some(&at) = stack.iter().rfind(|at| !at.link.up) {
-        return Some(fail(at, StepKind::Interface, Cause::InterfaceDown, "is down").with_fix(link_set(at, "up")));
+        let step = fail(at, StepKind::Interface, Cause::InterfaceDown, "is down").with_fix(link_set(at, "up"));
+        return Some(offer_replacement(leg, &stack, step));
     }
     for &at in &stack {
         if let Some(bridge) = missing_bridge(at) {
@@ -175,7 +179,21 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
     let is_bridge = at.link.kind == "bridge";
     let fix =
         if is_bridge { "Check that the bridge has an active port" } else { "Check its cable and the switch port" };
-    Some(fail(at, StepKind::Interface, Cause::NoCarrier, "has no carrier").with_fix(fix))
+    Some(offer_replacement(
+        leg,
+        &stack,
+        fail(at, StepKind::Interface, Cause::NoCarrier, "has no carrier").with_fix(fix),
+    ))
+}
+
+/// Gives `step` the daemon's advice if a parent in `stack` is unusable, and another interface may have replaced it.
+fn offer_replacement(leg: &Leg<'_>, stack: &[Interface<'_>], step: Step) -> Step {
+    let this = leg.cx.this_host();
+    let names = Vec::from_iter(stack.iter().filter(|at| *at.site == this).map(|at| at.link.name.as_str()));
+    match crate::known::replacement_fix(leg.cx, &names) {
+        Some(fix) => step.with_fix(fix),
+        None => step,
+    }
 }
 
 /// Reports an XDP program on the interface that should have received the packet. It runs before any tap.

@@ -12,6 +12,7 @@ mod forwarding;
 mod host;
 pub(crate) mod host_access;
 mod interface;
+mod limits;
 mod neighbor;
 mod peering;
 pub(crate) mod published;
@@ -91,6 +92,7 @@ impl Leg<'_> {
         let step = peering::instead_of(self, step);
         let step = containers::instead_of(self, step);
         let step = host::instead_of(self, step).notes(forwarding::context(self));
+        let step = limits::mention(self, step);
         // Examining the destination can show that it is the reply that fails.
         Loss::AfterTrail(if self.direction == Direction::Reply { step.with_direction(self.direction) } else { step })
     }

@@ -218,7 +218,11 @@ fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let step = step.note(format!("No masquerade rule applied to it after {}", bridge.at.link.name));
     let is_dockers = leg.from.runtime.as_ref().is_some_and(|found| found.container.runtime == model::Runtime::Docker);
     Some(if is_dockers || bridge.at.link.name == DOCKER_BRIDGE {
-        step.with_fix("Restart Docker on that host, because it does not restore its NAT rules after a firewall reload")
+        step.with_fix(
+            "Restart Docker on that host, because it does not restore its NAT rules after a firewall reload. If its \
+             daemon.json sets \"iptables\" to false, it adds no such rules, so remove that setting first, or add a \
+             masquerade rule yourself",
+        )
     } else if bridge.at.link.name.starts_with("podman") {
         let reload = leg.cx.run_in(hop.at.site, "", super::published::PODMAN_RELOAD);
         step.with_fix(format!("Podman does not restore its NAT rules after a firewall reload. {reload}"))

@@ -3,6 +3,7 @@
 use model::view::EndpointView;
 use model::web::{PORT_LABEL, Scheme};
 use model::{PortMap, PortProtocol};
+use plan::nft::ports::{INTERNET_CHAIN, NAME_PREFIX, PRIVATE_CHAIN};
 
 use crate::containers::ports::Closed;
 use crate::containers::{self, Found};
@@ -32,7 +33,7 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     super::endpoint_at(cx, leg.to, leg.flow.destination.ip())?;
     let protocol = leg.flow.protocol.with_ports()?;
     let state = leg.capture.states.get(site)?;
-    let block = state.blocks.iter().find(|block| block.location.contains("trunkline-ports-"))?;
+    let block = state.blocks.iter().find(|block| block.location.contains(NAME_PREFIX))?;
     if block.packet?.1 != Direction::Request || leg.direction != Direction::Request {
         return None;
     }
@@ -46,10 +47,10 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     let suffix = if protocol == PortProtocol::Udp { "/udp" } else { "" };
     let asked = leg.flow.destination.port();
     let publish = format!("To open it, publish it as \"{asked}:{port}{suffix}\", and recreate {name}");
-    if block.location.contains("from_internet") {
+    if block.location.contains(INTERNET_CHAIN) {
         return Some(fail("to other networks over IPv6, because it is not published").with_fix(publish));
     }
-    if !block.location.contains("private_port") {
+    if !block.location.contains(PRIVATE_CHAIN) {
         return None;
     }
 

@@ -11,7 +11,7 @@ pub use history::{Definition, History};
 use serde::{Deserialize, Serialize};
 
 use crate::option::{DriverOption, Update};
-use crate::{Error, Network, NetworkId, NetworkSpec, Runtime, Settings, Subnet, option, subnet};
+use crate::{Error, Network, NetworkId, NetworkSpec, Runtime, Settings, Subnet, option, setup, subnet};
 
 /// Changes to a network. The fields correspond to the flags of `trunkline network update`. Other settings are kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,15 @@ pub struct NetworkUpdate {
     pub options: BTreeMap<String, String>,
     /// Keys of the driver options to reset to their defaults.
     pub remove_options: Vec<String>,
+}
+
+/// A request to move a macvlan or ipvlan network to another interface of this host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NetworkMove {
+    /// The new parent interface, such as `eth1`, or `eth1.20` for a VLAN.
+    pub parent: String,
 }
 
 /// The result of updating a network, or of a dry run.
@@ -83,9 +92,14 @@ impl NetworkUpdate {
         let resolved = spec_of(&updated).resolve()?;
         updated.settings = resolved.settings;
         if let Some(setting) = fixed_difference(network, &updated) {
-            return Err(Error::Options(format!(
-                "cannot change the {setting} of an existing network; hint: create a new network"
-            )));
+            let is_on_lan = !network.settings.driver.is_overlay() && !network.has_own_dummy();
+            let hint = match self.options.get(option::PARENT.key) {
+                Some(parent) if is_on_lan && !parent.is_empty() && !network.settings.internal => {
+                    format!("to move it on this host, run `{}`", setup::move_command(network.name.as_str(), parent))
+                }
+                _ => "create a new network".to_owned(),
+            };
+            return Err(Error::Options(format!("cannot change the {setting} of an existing network; hint: {hint}")));
         }
 
         let known = spec_of(network).resolve().map(|resolved| resolved.warnings).unwrap_or_default();

@@ -9,6 +9,9 @@ use model::FindingCode;
 use super::element::Field;
 use super::{Element, InterfaceName, LINKS, Table, Text, text};
 
+/// The name of the table.
+pub const NAME: &str = "trunkline-host-access";
+
 /// Accepts only packets from an overlay's subnets to the host's address on it, and those that stay on the link. The
 /// kernel would otherwise accept packets for any local address (RFC 1122 section 3.3.4.2), and route the rest.
 const ADDRESS_CHECKS: &str = "
@@ -60,7 +63,7 @@ pub fn table(access: &AccessRules) -> Table {
         is_needed: !access.links.is_empty(),
         elements: access.links.keys().map(|name| Element::new(LINKS, [Field::Name(name.0.to_string())])).collect(),
         forwarded: forwarded.into_iter().map(|(name, link)| (name.0.clone(), link.subnets.clone())).collect(),
-        ..Table::rejecting("trunkline-host-access", FindingCode::ConfigurationDrift, rules)
+        ..Table::rejecting(NAME, FindingCode::ConfigurationDrift, rules)
     }
 }
 

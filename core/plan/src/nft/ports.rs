@@ -12,9 +12,18 @@ use crate::ports::{Exposure, Surroundings};
 const TRANSLATION: &str = "${protocol} dport ${published} dnat ip to ip daddr : ${own}
                            ${protocol} dport ${published} dnat ip6 to ip6 daddr : ${own}";
 
+/// The start of each table's name. `explain` recognizes this module's rules by this and by the names of their chains.
+pub const NAME_PREFIX: &str = "trunkline-ports-";
+/// The chain that closes the ports that are published only on an address outside the LAN.
+pub const PRIVATE_CHAIN: &str = "private_port";
+/// The chain that closes the unpublished ports to other networks over IPv6.
+pub const INTERNET_CHAIN: &str = "from_internet";
+/// The chain that keeps a container from routing between its networks.
+pub const ROUTING_CHAIN: &str = "between_networks";
+
 /// Returns the name of the table for the interface with `tag`.
 pub fn name(tag: LinkTag) -> Text {
-    Text::new("trunkline-ports-${tag}").with("tag", tag)
+    Text::new("${prefix}${tag}").with("prefix", NAME_PREFIX).with("tag", tag)
 }
 
 /// Builds the table for the interface with `tag`, which is needed only if it translates or closes something.
@@ -35,7 +44,12 @@ pub fn table(tag: LinkTag, exposure: &Exposure, surroundings: &Surroundings) -> 
     }
 
     let is_needed = !parts.is_empty();
-    let common = Text::from_iter(parts).with("tag", tag.0).with("table", name(tag));
+    let common = Text::from_iter(parts)
+        .with("tag", tag.0)
+        .with("table", name(tag))
+        .with("private_chain", PRIVATE_CHAIN)
+        .with("internet_chain", INTERNET_CHAIN)
+        .with("routing_chain", ROUTING_CHAIN);
     let fallback = common.clone().with("deny", "drop");
     let mut rules = common.with("deny", "reject");
     // NAT gives a UDP reply the published port only if it is from the address that was asked.
@@ -74,7 +88,7 @@ fn translations(map: &PortMap) -> Text {
 fn filter(exposure: &Exposure) -> Text {
     let mut private = Vec::new();
     for (protocol, ports) in &exposure.private {
-        let rule = Text::new("${protocol} dport ${ports} goto private_port");
+        let rule = Text::new("${protocol} dport ${ports} goto ${private_chain}");
         private.push(rule.with("protocol", *protocol).with("ports", ports.clone()));
     }
 

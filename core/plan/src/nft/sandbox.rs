@@ -5,6 +5,9 @@ use model::FindingCode;
 use super::{Table, Text};
 use crate::LinkTag;
 
+/// The start of each table's name.
+pub const NAME_PREFIX: &str = "trunkline-policy-";
+
 /// Builds the table that lets the interface with `tag` send only from the sandbox's own addresses.
 pub fn sources(tag: LinkTag) -> Table {
     table(tag, None)
@@ -16,7 +19,7 @@ pub fn hold(tag: LinkTag) -> Table {
 }
 
 fn table(tag: LinkTag, hold: Option<Text>) -> Table {
-    let name = Text::new("trunkline-policy-${tag}").with("tag", tag);
+    let name = Text::new("${prefix}${tag}").with("prefix", NAME_PREFIX).with("tag", tag);
     let rules = Text::new(include_str!("sandbox.nft")).with("hold", hold).with("tag", tag.0);
     Table::new(name, FindingCode::PolicyNotEnforced, rules)
 }

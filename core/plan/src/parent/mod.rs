@@ -109,6 +109,19 @@ fn record(name: LinkName, kind: ProvisionedKind, id: &NetworkId, depth: usize) -
     ProvisionedLink { name, kind, group, alias }
 }
 
+/// Changes the tags of the planned `links` that a `provisioned` parent already has.
+///
+/// A tag derives from the ID of the network that needed the link first. If that network moves to another NIC while
+/// others still use its old VLAN interface, the new one would get the same tag, and could be mistaken for the old one.
+pub fn avoid_tags(links: &mut [ProvisionedLink], provisioned: &BTreeMap<LinkName, ProvisionedLink>) {
+    for link in links {
+        while provisioned.values().any(|other| other.group == link.group) {
+            // Tags are odd, and have 31 bits.
+            link.group = (link.group + 2) % (1 << 31);
+        }
+    }
+}
+
 /// Checks that `parent` supports `driver`, given the links stacked on it (`uppers`) and its bridge or bond (`master`).
 ///
 /// # Errors

@@ -39,6 +39,7 @@ mod expose;
 mod fixtures;
 mod floating;
 mod gossip;
+mod hardware;
 mod host_access;
 mod hostile;
 mod hosts;

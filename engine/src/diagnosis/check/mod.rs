@@ -1,5 +1,6 @@
 //! Reports the differences between the records and the kernel, for `trunkline check`.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -15,6 +16,7 @@ use crate::endpoints::failed_starts::FailedStarts;
 use crate::endpoints::{evicted, orphans, reloads};
 use crate::integrity::scan;
 use crate::interfaces::drift;
+use crate::interfaces::replacement::Replacements;
 use crate::managers::board::test_names;
 use crate::managers::set::Managers;
 use crate::managers::{dns, port_filter, ports, route_export};
@@ -125,12 +127,19 @@ fn host_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Erro
 /// Reports the problems of the interfaces that `networks` depend on.
 fn parent_findings(cx: &Context, networks: &[Network]) -> Result<Vec<Finding>, Error> {
     let mut found = Vec::new();
+    let replacements = LazyCell::new(|| Replacements::read(cx).ok());
     for network in networks {
         let problem = match repair::dependency_problem(cx, network) {
             Some(problem) => Some(problem),
             None => bridge_vlan::problem(cx, network)?,
         };
-        let Some(problem) = problem else { continue };
+        let Some(mut problem) = problem else { continue };
+        if let Some(parent) = &network.parent
+            && problem.code.is_unusable_parent()
+            && let Some(replacements) = &*replacements
+        {
+            problem = replacements.extend(cx, parent, problem);
+        }
 
         let finding = match &network.parent {
             Some(parent) if problem.code != FindingCode::NetworkUnsupported => {

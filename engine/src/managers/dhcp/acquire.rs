@@ -135,6 +135,7 @@ impl DhcpManager {
                     name: request.container.name.as_ref().map_or(name.as_str(), Name::as_str),
                     netns: namespaces::netns_of(attachment),
                     holder: request.ip.is_none().then(|| request.holder()),
+                    has_chosen_mac: request.mac.is_some() || request.options.ip.is_some(),
                     precedes_server: request.precedes_dhcp_server,
                 };
                 self.obtain_free_lease(&acquisition, request.ip, identity.previous_address)
@@ -163,6 +164,7 @@ impl DhcpManager {
     ) -> Result<HeldLease, Error> {
         let Acquisition { cx, network, lan, client, .. } = *acquisition;
         let mut previous = kept::of_client(cx, network, client.id).map(|leases| leases.v4);
+        self.reject_inherited_twin(acquisition, previous.as_ref())?;
         previous.take_if(|lease| requested.is_some_and(|address| address != lease.address.addr()));
 
         let mut preferred = requested.or(previous_address);
@@ -199,10 +201,13 @@ impl DhcpManager {
                 ));
             }
 
-            match self.decline_if_in_use(cx, &network, lan, &lease, acquisition.holder.as_ref())? {
-                Some(reason) => taken = reason,
-                None => return Ok(HeldLease::new(lease)),
-            }
+            let Some(conflict) = self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref()) else {
+                return Ok(HeldLease::new(lease));
+            };
+            // If the address is in use by the same client on another host, a DHCPDECLINE would end that one's lease.
+            self.reject_twin(acquisition, address)?;
+            decline(cx, &network, lan, &lease, &conflict)?;
+            taken = conflict;
             // A server may offer a declined address again if the client asks for it.
             preferred = requested;
         }
@@ -221,12 +226,7 @@ impl DhcpManager {
         holder: Option<&Holder>,
     ) -> Result<Option<String>, Error> {
         let Some(taken) = self.find_conflict(cx, network, lease, holder) else { return Ok(None) };
-
-        tracing::warn!(
-            network = %network.name, address = %lease.address.addr(), server = %lease.server, reason = taken,
-            "declining DHCP lease"
-        );
-        client::send_message(cx, lan, dhcp::decline(lease, client::xid()?));
+        decline(cx, network, lan, lease, &taken)?;
         Ok(Some(taken))
     }
 
@@ -245,6 +245,16 @@ impl DhcpManager {
             cx.threads.signal.wake();
         }
     }
+}
+
+/// Tells the server that the address of `lease` is in use, for the `reason` that is logged.
+fn decline(cx: &Context, network: &Network, lan: &LanInterface, lease: &Lease, reason: &str) -> Result<(), Error> {
+    tracing::warn!(
+        network = %network.name, address = %lease.address.addr(), server = %lease.server, reason,
+        "declining DHCP lease"
+    );
+    client::send_message(cx, lan, dhcp::decline(lease, client::xid()?));
+    Ok(())
 }
 
 /// Describes the client with the identifier `id`, for a new endpoint called `name`.

@@ -54,7 +54,10 @@ impl DhcpManager {
         let in_use = self.client_ids_with(&starting);
         for (place, leases) in ended.iter().filter(|(_, leases)| !in_use.contains(&leases.v4.client.id)) {
             let Some(network) = network_of(&cx.registry.lock(), place) else { continue };
-            if let Err(error) = send_release(cx, &network, leases) {
+            if self.may_belong_to_twin(cx, &network, &leases.v4) {
+                let address = leases.v4.address.addr();
+                tracing::warn!(network = %network.name, %address, "not releasing a lease that another host may use");
+            } else if let Err(error) = send_release(cx, &network, leases) {
                 tracing::warn!(network = %network.name, %error, "failed to release a DHCP lease");
             }
         }

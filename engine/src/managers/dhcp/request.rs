@@ -41,6 +41,8 @@ pub(super) struct Acquisition<'a> {
     pub(super) netns: Netns,
     /// The container, or `None` if it requests an address, which it may then take from any stopped container.
     pub(super) holder: Option<Holder>,
+    /// Whether the user has chosen the client's MAC address, or the IP address from which it derives.
+    pub(super) has_chosen_mac: bool,
     /// See [`crate::RuntimeEndpoint::precedes_dhcp_server`].
     pub(super) precedes_server: bool,
 }

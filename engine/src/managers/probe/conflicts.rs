@@ -5,15 +5,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kernel::LanInterface;
+use ledger::Holder;
 use model::view::Finding;
-use model::{Driver, Endpoint, EndpointId, FindingCode, MacAddr, MacvlanMode, Network, Problem, Subject};
+use model::{Endpoint, EndpointId, FindingCode, MacAddr, Network, Problem, Subject};
 
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::interfaces::lan;
+use crate::managers::probe::duplicates::DuplicateMac;
 use crate::managers::probe::lan_listener::{LanListener, REPLY_WAIT, Replies, Review};
-use crate::managers::probe::{ProbeManager, listen};
+use crate::managers::probe::{ProbeManager, duplicates, listen};
 use crate::registry::runtime_networks;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -98,18 +99,30 @@ impl ProbeManager {
         let mut others: Replies =
             probe.owners(Duration::ZERO).iter().map(|sender| (sender.address, sender.mac)).collect();
         others.retain(|reply| !is_own(reply));
-        others.extend(probe_from_parent(cx, network, &addresses).into_iter().filter(is_own));
-        let on_lan = others.into_iter().map(|reply @ (address, mac)| {
-            let both = if is_own(&reply) { " (duplicate MAC address)" } else { "" };
-            (address, format!("{mac} on {}{both}", lan.interface.parent))
-        });
+        let parent = &lan.interface.parent;
+        let on_lan = others.into_iter().map(|(address, mac)| (address, format!("{mac} on {parent}")));
+
+        // The probes above cannot tell a container from its twin on another host, which has the same MAC address.
+        let mut conflicts = Vec::new();
+        for (address, mac) in duplicates::answers_of_other_machines(cx, network, &addresses).into_iter().filter(is_own)
+        {
+            let Some((endpoint, _)) = owners.get(&address) else { continue };
+            if has_host_specific_mac(cx, network, endpoint) {
+                let container = endpoint.display_name();
+                self.record_duplicate(cx, DuplicateMac { network: network.id.clone(), container, address, mac });
+            }
+            let problem = format!(
+                "IP address {address} is also used by {mac} on {parent} (duplicate MAC address); hint: if one host is \
+                 a copy of the other, stop the container on the copy; otherwise change one of the two addresses"
+            );
+            conflicts.push((*endpoint, Problem::new(FindingCode::AddressConflict, problem)));
+        }
 
         // Probes do not reach this host, so check its addresses separately.
         let registry = cx.registry.lock();
         let on_host =
             registry.host_addresses_on(network).map(|(link, address)| (*address, format!("this host on {link}")));
 
-        let mut conflicts = Vec::new();
         for (address, owner) in on_lan.chain(on_host) {
             let Some((endpoint, _)) = owners.get(&address) else { continue };
             let problem =
@@ -176,22 +189,13 @@ fn macs_of(cx: &Context, endpoint: &Endpoint) -> Vec<MacAddr> {
     macs
 }
 
-/// Probes directly from the parent interface, which does not reach local macvlan endpoints.
-///
-/// This detects a container on another host that has the same IPv4 address and therefore the same derived MAC address.
-fn probe_from_parent(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Replies {
-    // In modes other than bridge, a switch may reflect the probes to local endpoints.
-    if !matches!(network.settings.driver, Driver::Macvlan { mode: MacvlanMode::Bridge }) {
-        return Replies::new();
-    }
-    let Some(interface) = lan::lan_interface(cx, network) else { return Replies::new() };
-    let Some(wire) = listen::open_listener(cx, LanInterface { use_macvlan: false, ..interface }) else {
-        return Replies::new();
-    };
-
-    let owners = Arc::new(wire).probe(addresses).owners(REPLY_WAIT).into_iter();
-    // A reply from one local endpoint to another also arrives on the parent, and must not count as a duplicate.
-    owners.filter(|owner| !owner.for_other_host).map(|owner| (owner.address, owner.mac)).collect()
+/// Returns whether the MAC address of `endpoint` derives from this host's ID, so that only a copy of the host can have
+/// it too. Other MAC addresses derive from the IP address, or were chosen by the user.
+pub(crate) fn has_host_specific_mac(cx: &Context, network: &Network, endpoint: &Endpoint) -> bool {
+    let mut identities = vec![endpoint.name.to_string()];
+    identities.extend(Holder::of(endpoint).identity());
+    identities.extend(endpoint.owner.as_ref().map(ToString::to_string));
+    identities.iter().any(|name| Some(dhcp::stable_mac(&cx.this_host.id, &network.name, name)) == endpoint.ep_iface.mac)
 }
 
 /// Reports a gateway that does not respond and is probably misconfigured.

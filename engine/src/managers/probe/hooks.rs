@@ -11,6 +11,10 @@ use crate::managers::Manager;
 use crate::managers::probe::{ProbeManager, conflicts};
 
 impl Manager for ProbeManager {
+    fn load(&self, cx: &Context) -> Result<(), Error> {
+        self.load_origin(cx)
+    }
+
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
         let context = Arc::clone(cx);
         cx.threads.spawn("probe", move || self.run_probes(&context))

@@ -34,7 +34,7 @@ const MAX_PROXIES: usize = 256;
 /// Minimum interval between log messages about addresses that are in use.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of probes to send between socket reads. The receive buffer holds only about 200 frames.
-const BATCH_SIZE: usize = 32;
+pub(super) const BATCH_SIZE: usize = 32;
 /// Number of addresses sampled across a subnet to detect proxy ARP (RFC 1027).
 const PROXY_SAMPLES: u128 = 8;
 

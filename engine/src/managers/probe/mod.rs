@@ -3,10 +3,12 @@
 pub(crate) mod address_check;
 mod background;
 pub(crate) mod conflicts;
+pub(crate) mod duplicates;
 mod hooks;
 mod lan_listener;
 mod listen;
 mod listeners;
+mod origin;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::managers::probe::lan_listener::LanListener;
 use crate::managers::probe::listeners::Listeners;
+use crate::managers::probe::origin::Origin;
 
 /// Owns the listeners on parent interfaces and their probe results.
 #[derive(Default)]
@@ -23,6 +26,7 @@ pub(crate) struct ProbeManager {
     listeners: Listeners,
     /// The latest conflict that was reported for each endpoint, and when. A listener ends with its parent's carrier.
     reported: Mutex<BTreeMap<EndpointId, (String, Instant)>>,
+    origin: Mutex<Origin>,
 }
 
 impl ProbeManager {

@@ -6,7 +6,7 @@
 mod inbox;
 mod mdns_relay;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
@@ -23,6 +23,7 @@ use engine::{DnsSubscriber, Engine};
 use inbox::Inbox;
 pub(crate) use inbox::Reports;
 use kernel::{Kernel, Netns};
+use model::LinkName;
 use model::dns::{DnsListener, DnsUpdate};
 use rustix::fs::Uid;
 use rustix::io::Errno;
@@ -160,7 +161,7 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
 
 /// Sends a snapshot followed by incremental updates, until the DNS server disconnects or the subscription ends.
 fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscriber) -> io::Result<()> {
-    let mut sent = BTreeSet::new();
+    let mut sent = BTreeMap::new();
     let mut warned = BTreeSet::new();
     let inbox = Inbox::new(stream, &source.reports);
     let mut batches = 0;
@@ -197,13 +198,13 @@ fn request_confirmation(stream: &UnixStream, inbox: &Inbox<'_>, batch: u64) -> i
     inbox.await_confirmation(batch)
 }
 
-/// Sends the listeners that were added or removed since the last call. `warned` contains the host addresses whose bind
-/// failure has already been logged.
+/// Sends the listeners that were added or removed since the last call. `sent` maps each listener to the interface of
+/// its mDNS relay, and `warned` contains the host addresses whose bind failure has already been logged.
 fn sync_listeners(
     stream: &UnixStream,
     source: &Source,
     subscriber: &DnsSubscriber,
-    sent: &mut BTreeSet<DnsListener>,
+    sent: &mut BTreeMap<DnsListener, Option<LinkName>>,
     warned: &mut BTreeSet<SocketAddr>,
     is_snapshot: bool,
 ) -> io::Result<()> {
@@ -211,19 +212,26 @@ fn sync_listeners(
     let now: Vec<(DnsListener, Netns)> = host_addresses.chain(subscriber.listeners()).collect();
     let current: BTreeSet<&DnsListener> = now.iter().map(|(listener, _)| listener).collect();
 
-    let removed: Vec<DnsListener> =
-        sent.iter().filter(|listener| subscriber.covers(listener) && !current.contains(listener)).cloned().collect();
+    let mut removed = Vec::new();
+    for (listener, parent) in sent.iter() {
+        // A network that has moved to another parent needs a new relay.
+        let is_outdated = !current.contains(listener) || *parent != relay_parent(subscriber, listener);
+        if subscriber.covers(listener) && is_outdated {
+            removed.push(listener.clone());
+        }
+    }
     for listener in removed {
         sent.remove(&listener);
         send(stream, &DnsUpdate::ListenerGone(listener), &[])?;
     }
 
     for (listener, netns) in now {
-        if sent.contains(&listener) {
+        if sent.contains_key(&listener) {
             continue;
         }
+        let parent = relay_parent(subscriber, &listener);
         let update = DnsUpdate::Listener(listener.clone());
-        match open_sockets(source, subscriber, &listener, &netns) {
+        match open_sockets(source, &listener, &netns, parent.as_ref()) {
             Ok(descriptors) => send(stream, &update, &Vec::from_iter(descriptors.iter().map(AsFd::as_fd)))?,
             // Usually, the DNS server still holds this socket from before the daemon restarted. Later, a
             // container's port is in use only until the server has finished the queries on a listener that it closed.
@@ -241,23 +249,27 @@ fn sync_listeners(
                 continue;
             }
         }
-        sent.insert(listener);
+        sent.insert(listener, parent);
     }
     Ok(())
 }
 
+/// Returns the interface on which the host hears the multicast DNS of `listener`, if that is an mDNS listener.
+fn relay_parent(subscriber: &DnsSubscriber, listener: &DnsListener) -> Option<LinkName> {
+    if listener.is_mdns() { subscriber.parent_of(listener) } else { None }
+}
+
 fn open_sockets(
     source: &Source,
-    subscriber: &DnsSubscriber,
     listener: &DnsListener,
     netns: &Netns,
+    relay_parent: Option<&LinkName>,
 ) -> io::Result<Vec<OwnedFd>> {
     let mut descriptors = source.kernel.listen(netns, listener)?;
-    if listener.is_mdns()
-        && !descriptors.is_empty()
-        && let Some(parent) = subscriber.parent_of(listener)
+    if !descriptors.is_empty()
+        && let Some(parent) = relay_parent
     {
-        descriptors.push(mdns_relay::start(parent)?);
+        descriptors.push(mdns_relay::start(parent.clone())?);
     }
     Ok(descriptors)
 }

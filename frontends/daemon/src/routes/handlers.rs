@@ -8,6 +8,7 @@ use engine::Caller;
 use model::NetworkSpec;
 use model::encryption::EncryptionSettings;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
+use model::update::NetworkMove;
 use model::view::{Status, VersionView};
 
 use crate::app::App;
@@ -66,6 +67,13 @@ pub(super) async fn update_network(State(app): State<App>, path: Reference, uri:
     let dry_run = flag(&uri, "dry_run")?;
     let update = payload(body)?;
     app.call(|engine| Ok(engine.update_network(&reference, &update, dry_run)?))
+}
+
+pub(super) async fn move_network(State(app): State<App>, path: Reference, uri: Uri, body: Payload) -> ApiResult {
+    let reference = reference(path)?;
+    let dry_run = flag(&uri, "dry_run")?;
+    let request = payload::<NetworkMove>(body)?;
+    app.call(|engine| Ok(engine.move_network(&reference, &request.parent, dry_run)?))
 }
 
 pub(super) async fn define_network(State(app): State<App>, path: Reference, uri: Uri, body: Payload) -> ApiResult {

@@ -53,6 +53,7 @@ pub(crate) fn paths() -> Vec<(&'static str, MethodRouter<App>)> {
                 .put(handlers::define_network)
                 .delete(handlers::remove_network),
         ),
+        (path::MOVE_NETWORK, post(handlers::move_network)),
         (path::CONNECT, post(handlers::connect)),
         (path::DISCONNECT, post(handlers::disconnect)),
         (path::CHECK_NETWORK, post(handlers::check_network)),

@@ -17,13 +17,15 @@ pub(super) struct Changes {
     signals: Signals,
     network: Option<NetworkId>,
     runtime_networks: Vec<(Runtime, String)>,
+    /// Describes the move of an existing network. A failure does not undo it, because the old parent is usually dead.
+    moved: Option<String>,
 }
 
 impl Changes {
     /// Starts holding back signals. No other thread may be running.
     pub(super) fn new() -> Result<Self, Error> {
         let signals = Signals::new().map_err(|source| Error::Process { operation: "handle signals".into(), source })?;
-        Ok(Self { signals, network: None, runtime_networks: Vec::new() })
+        Ok(Self { signals, network: None, runtime_networks: Vec::new(), moved: None })
     }
 
     /// Fails if the process has been asked to stop since the last call.
@@ -35,6 +37,10 @@ impl Changes {
         let created = with_progress("Creating the network", || daemon.send(&call::create_network(spec)))?;
         self.network = Some(created.id);
         self.check_signals()
+    }
+
+    pub(super) fn record_move(&mut self, description: String) {
+        self.moved = Some(description);
     }
 
     pub(super) fn record_runtime_network(&mut self, runtime: Runtime, name: &str) {
@@ -65,7 +71,7 @@ impl Changes {
         }
 
         match with_progress("Undoing the changes", || self.remove_all(session)) {
-            Ok(()) => output::note("Nothing was changed."),
+            Ok(()) => output::note(self.moved.as_deref().unwrap_or("Nothing was changed.")),
             Err(error) => output::warn(&format!("failed to remove the new network: {error}")),
         }
         error.code()

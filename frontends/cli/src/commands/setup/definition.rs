@@ -93,6 +93,16 @@ pub(super) fn is_driver_rejected(error: &ClientError) -> bool {
     matches!(error.code(), ErrorCode::InvalidParent | ErrorCode::ParentInUse)
 }
 
+/// Plans a network with `driver` on the parent that the arguments name, which shows whether a DHCP server responds
+/// there.
+pub(super) fn plan_on_parent(args: &Args, daemon: &mut Client, driver: DriverKind) -> Result<DryRun, ClientError> {
+    let mut spec = spec(args, driver);
+    spec.name = "trunkline-setup-plan".into();
+    // The host need not have an address on that interface.
+    spec.options.retain(|key, _| [PARENT.key, DHCP.key].contains(&key.as_str()));
+    request_plan(daemon, &spec)
+}
+
 fn request_plan(daemon: &mut Client, spec: &NetworkSpec) -> Result<DryRun, ClientError> {
     with_progress("Looking for a DHCP server", || daemon.send(&call::plan_network(spec)))
 }
@@ -125,7 +135,7 @@ fn has_ipv6() -> bool {
 
 /// Fails if `network` is not on a LAN or contradicts the arguments. Otherwise, reports the features that it lacks.
 pub(super) fn check_existing(args: &Args, network: &NetworkView, report: &mut Report) -> Result<(), Error> {
-    let NetworkView { name, driver, parent, settings, .. } = network;
+    let NetworkView { name, driver, settings, .. } = network;
     let conflict = |difference: String| Err(super::name_taken(&format!("network {name} already exists, {difference}")));
     let requested_parent = Parent::from_options(&network.options);
     if *driver == DriverKind::Overlay || network.internal || requested_parent == Parent::None {
@@ -133,12 +143,6 @@ pub(super) fn check_existing(args: &Args, network: &NetworkView, report: &mut Re
     }
     if args.driver().is_some_and(|requested| requested != *driver) {
         return conflict(format!("and uses the {driver} driver"));
-    }
-    if let Some(requested) = &args.parent
-        && requested != parent
-        && network.options.get(PARENT.key) != Some(requested)
-    {
-        return conflict(format!("and uses the parent interface {parent}"));
     }
 
     let actual =

@@ -2,7 +2,7 @@
 //!
 //! [`definition`] chooses the network's settings, and [`trial`] tests them with a temporary container. [`docker`] and
 //! [`podman`] then get networks that refer to it, and [`service`] opens the URL of a container of theirs. [`changes`]
-//! undoes all of that after a failure or a signal.
+//! undoes all of that after a failure or a signal. If the network exists on another interface, [`relocate`] moves it.
 //!
 //! Setup is a client of the ordinary API. Trunkline owns the network and the runtimes only refer to it, so `docker
 //! network prune` costs no lease or address. Setup fails only if the network is useless, without a lease, a gateway or
@@ -16,6 +16,7 @@ mod definition;
 mod docker;
 mod image;
 mod podman;
+mod relocate;
 mod remedy;
 mod report;
 mod runtime;
@@ -47,7 +48,8 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Interface that leads to the LAN, such as `eth1`, or `eth0.20` for a VLAN [default: selected from the routes]
+    /// Interface that leads to the LAN, such as `eth1`, or `eth0.20` for a VLAN. If the network already exists, it
+    /// moves to this interface, together with its containers [default: selected from the routes]
     #[arg(long, value_name = "INTERFACE")]
     parent: Option<String>,
     /// Network driver [default: macvlan, or ipvlan if the interface does not support it]
@@ -105,6 +107,10 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     }
 
     report.print()?;
+    // The user has come to repair a server, and needs no first steps.
+    if report.moved_from.is_some() {
+        return Ok(0);
+    }
     let offered =
         if report.mdns { crate::commands::expose::offer(session, &report.network, !args.dry_run)? } else { None };
     let has_stopped_containers = report.runtimes.iter().any(|runtime| !runtime.reconnected.is_empty());
@@ -167,7 +173,7 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
     let (runtimes, unusable) = with_progress("Looking for container runtimes", || runtime::find(&args.name))?;
     report.warnings.clone_from(&unusable);
 
-    let network = match existing_network(args, &mut daemon, &runtimes)? {
+    let mut network = match existing_network(args, &mut daemon, &runtimes)? {
         Some(network) => network,
         None if args.dry_run => {
             let (spec, plan) = definition::choose(args, &mut daemon, changes, &mut report)?;
@@ -179,6 +185,8 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
     };
     if !report.created {
         definition::check_existing(args, &network, &mut report)?;
+        network = relocate::follow_arguments(args, &mut daemon, network, &runtimes, changes, &mut report)?;
+        require_usable_parent(&mut daemon, &network, &report)?;
     }
 
     if args.dry_run {
@@ -223,6 +231,22 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
         report.runtimes.push(RuntimeReport { reconnected, ..RuntimeReport::planned(installed) });
     }
     Ok(report)
+}
+
+/// Fails if the parent of an existing `network` is unusable and another interface may have replaced it. The test would
+/// otherwise wait for a DHCP server first, and could then fail without that advice.
+fn require_usable_parent(daemon: &mut Client, network: &NetworkView, report: &Report) -> Result<(), Error> {
+    if report.moved_from.is_some() {
+        return Ok(());
+    }
+
+    for finding in daemon.send(&call::status())?.degraded {
+        let has_replacement = finding.hint.as_ref().is_some_and(|hint| hint.contains(model::setup::COMMAND));
+        if finding.code.is_unusable_parent() && finding.name == network.parent && has_replacement {
+            return Err(Error::Fault(Box::new(finding)));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the Trunkline network that the runtimes already use under the requested name, or else the one that has it.

@@ -30,6 +30,9 @@ pub(super) struct Report {
     pub(super) created: bool,
     driver: Option<DriverKind>,
     parent: String,
+    /// The previous parent, if the network was moved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) moved_from: Option<String>,
     /// The LAN's IPv4 subnet.
     subnet: Option<IpNet>,
     /// Whether containers get `.local` names.

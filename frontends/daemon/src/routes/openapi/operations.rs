@@ -7,7 +7,7 @@ use model::cluster::{
 };
 use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
-use model::update::{NetworkUpdate, NetworkUpdated};
+use model::update::{NetworkMove, NetworkUpdate, NetworkUpdated};
 use model::view::{
     CheckReport, DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
     ParentView, PeerView, Pruned, SandboxView, Status, VersionView,
@@ -118,6 +118,14 @@ fn networks(api: &mut Builder) {
         .body::<NetworkUpdate>()
         .response::<NetworkUpdated>(200, "The settings that changed.")
         .error(409, "The change would strand an endpoint, or Docker cannot follow it.");
+
+    api.operation("post", path::MOVE_NETWORK, "moveNetwork", "Move a network to another parent interface")
+        .description("Affects only this host. Running containers keep their MAC and IP addresses.")
+        .reference("network")
+        .query::<bool>("dry_run", "Return the change without applying it.")
+        .body::<NetworkMove>()
+        .response::<NetworkUpdated>(200, "The change, or none if the network already has that parent.")
+        .error(409, "Another network on that interface cannot share it with this one.");
 
     api.operation("put", path::NETWORK, "defineNetwork", "Apply a container runtime's network definition")
         .description(

@@ -83,15 +83,15 @@ pub(crate) fn is_running(socket: &Path) -> bool {
     socket.with_extension("pid").exists() || kernel::docker::daemons().is_ok_and(|found| !found.is_empty())
 }
 
-/// Returns the names of Docker's networks that use a Trunkline driver, by ID. Returns none if Docker does not respond.
-pub(crate) fn plugin_networks(socket: &Path) -> BTreeMap<String, String> {
+/// Returns the names of Docker's networks that use a Trunkline driver, by ID, or `None` if Docker does not respond.
+pub(crate) fn plugin_networks(socket: &Path) -> Option<BTreeMap<String, String>> {
     if !is_running(socket) {
-        return BTreeMap::new();
+        return None;
     }
 
-    let mut networks = client::Client::new(socket.to_owned()).networks().unwrap_or_default();
+    let mut networks = client::Client::new(socket.to_owned()).networks().ok()?;
     networks.retain(|network| network.scope == "local" && network.driver.starts_with("trunkline-"));
-    networks.into_iter().map(|network| (network.id, network.name)).collect()
+    Some(networks.into_iter().map(|network| (network.id, network.name)).collect())
 }
 
 /// Starts looking up names through Docker's API `socket`. The lookups stop when the [`watch::Watcher`] is dropped.

@@ -1,5 +1,6 @@
 //! Compares Docker's networks with the store.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ pub(super) const TEST: Test = Test { retry: every(30), ..Test::audit("Docker net
 /// This test does not contact Docker, so every view can afford it.
 pub(super) const PRUNED: Test = Test::audit("pruned networks", Scope::Host, find_pruned);
 
+/// Docker sends no event when its data is deleted, so only its list of networks shows that.
+pub(super) const LOST: Test =
+    Test { interval: every(60), retry: every(30), ..Test::audit("lost networks", Scope::Store, find_lost) };
+
 fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     let socket = cx.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
     let Some(socket) = socket else { return Outcome::NotApplicable };
@@ -28,16 +33,61 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
 }
 
 fn find_pruned(cx: &RunContext<'_>, _: &str) -> Outcome {
-    Outcome::Audited(cx.networks().iter().filter_map(|network| pruned(cx, network)).collect())
+    let unbound = cx.networks().iter().filter(|network| !cx.diagnosis().is_in_docker(&network.id));
+    Outcome::Audited(unbound.filter_map(|network| pruned(cx, network)).collect())
 }
 
-/// Reports a network that `trunkline setup` created in this host's Docker, which no longer has it.
+/// Reports the networks that Docker has forgotten without removing them.
+///
+/// Their records stay, because Docker also starts without its networks if its disk is not mounted yet.
+fn find_lost(cx: &RunContext<'_>, _: &str) -> Outcome {
+    let socket = cx.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
+    let Some(socket) = socket else { return Outcome::NotApplicable };
+    let list = || {
+        let bound = cx.diagnosis().docker_networks();
+        let listed = if bound.is_empty() { None } else { docker::plugin_networks(socket) };
+        let Some(listed) = listed else { return BTreeSet::new() };
+
+        let (present, absent): (Vec<_>, Vec<_>) = bound.into_iter().partition(|(id, _)| listed.contains_key(id));
+        let lost = absent.into_iter().map(|(_, network)| network);
+        lost.filter(|network| present.iter().all(|(_, other)| other != network)).collect()
+    };
+
+    // Docker lists a new network only after the plugin has created it.
+    let suspects = list();
+    if suspects.is_empty() {
+        return Outcome::Audited(Vec::new());
+    }
+    std::thread::sleep(REMOVAL_DELAY);
+    let lost = &suspects & &list();
+
+    let networks = cx.networks().iter().filter(|network| lost.contains(&network.id));
+    Outcome::Audited(networks.filter_map(|network| pruned(cx, network).or_else(|| abandoned(cx, network))).collect())
+}
+
+/// Reports a network that was created for one of Docker's, which no longer exists. It still has its subnet and name.
+fn abandoned(cx: &RunContext<'_>, network: &NetworkView) -> Option<Finding> {
+    let is_used = !network.endpoints.is_empty() || network.peers > 0;
+    if is_used || cx.diagnosis().is_in_docker(&network.id) {
+        return None;
+    }
+
+    let name = &network.name;
+    let message = format!(
+        "Docker no longer has the network for which this one was created, as after the deletion of its data; hint: \
+         unless that data will return, run `trunkline network rm --force {name}`, and create the network in Docker \
+         again"
+    );
+    Some(Finding::new(FindingCode::DockerNetworkMissing, Subject::Network, name, message))
+}
+
+/// Reports a `network` that Docker does not have, if `trunkline setup` created it in this host's Docker.
 fn pruned(cx: &RunContext<'_>, network: &NetworkView) -> Option<Finding> {
     let this = cx.hosts().iter().find(|host| host.this)?;
     let is_expected = network.labels.get(setup::DOCKER_HOST_LABEL)? == this.id.as_str();
     // Setup runs a check before it creates Docker's network.
     let is_in_setup = network.endpoints.iter().any(|endpoint| endpoint.name.starts_with(setup::CONTAINER_PREFIX));
-    if !is_expected || is_in_setup || cx.diagnosis().is_in_docker(&network.id) {
+    if !is_expected || is_in_setup {
         return None;
     }
 
@@ -72,7 +122,7 @@ fn pruned(cx: &RunContext<'_>, network: &NetworkView) -> Option<Finding> {
 
 fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {
     let list = || {
-        let mut networks = docker::plugin_networks(socket);
+        let mut networks = docker::plugin_networks(socket).unwrap_or_default();
         networks.retain(|id, _| app.engine.lacks_runtime_network(id));
         networks
     };

@@ -3,6 +3,7 @@
 mod bridge_names;
 mod configuration;
 pub(super) mod containers;
+mod copies;
 mod dhcp_server;
 mod disk;
 mod dns_monitor;
@@ -58,7 +59,16 @@ pub(super) const STAGES: [Stage; 6] = [
     ),
     Stage::by(
         2,
-        &[&switch::TEST, &routes::TEST, &tunnel::TEST, &leases::TEST, &dns_monitor::TEST, &docker_networks::TEST],
+        &[
+            &copies::TEST,
+            &switch::TEST,
+            &routes::TEST,
+            &tunnel::TEST,
+            &leases::TEST,
+            &dns_monitor::TEST,
+            &docker_networks::TEST,
+            &docker_networks::LOST,
+        ],
     ),
     Stage::by(2, &[&gateway::TEST, &routed::TEST, &idle_networks::TEST, &outlets::TEST, &underlay::TEST]),
     Stage::by(

@@ -22,22 +22,23 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     // The host's audit reports a kernel that cannot be read.
     let Ok(parents) = cx.app.engine.parents() else { return Outcome::NotApplicable };
 
-    lans.retain(|network| has_lost_address(network, &parents));
+    lans.retain(|network| has_lost_address(cx, network, &parents));
     lans.sort_by_key(|network| &network.parent);
     lans.dedup_by_key(|network| &network.parent);
     Outcome::Audited(lans.into_iter().map(|network| finding(cx, network)).collect())
 }
 
-fn has_lost_address(network: &NetworkView, parents: &[ParentView]) -> bool {
+fn has_lost_address(cx: &RunContext<'_>, network: &NetworkView, parents: &[ParentView]) -> bool {
     let Some(parent) = parents.iter().find(|parent| parent.name == network.parent) else { return false };
     if !parent.carrier || parent.subnets.iter().any(|subnet| subnet.addr().is_ipv4()) {
         return false;
     }
 
-    // The address may have moved to a bridge, or to another NIC on the same LAN.
+    // The address may have moved to a bridge, or to another NIC on the same LAN. Only exposed services need it to be on
+    // the parent itself.
     let mut subnets = parents.iter().flat_map(|other| &other.subnets).filter(|subnet| subnet.addr().is_ipv4());
     if subnets.any(|subnet| network.subnets.iter().any(|used| used.subnet.prefix == *subnet)) {
-        return false;
+        return cx.local_endpoints().any(|endpoint| endpoint.exposed.is_some() && endpoint.network_id == network.id);
     }
 
     // An interface is selected automatically because of the host's own route through it.
@@ -64,10 +65,13 @@ fn finding(cx: &RunContext<'_>, network: &NetworkView) -> Finding {
     };
     // An exposed address stays on the parent when its container stops.
     let undo = if has_exposed { "run `trunkline expose --undo --all` and " } else { "" };
-    let message = format!(
+    let mut message = format!(
         "this host has lost its IPv4 address on {parent}; hint: {restore}; if you are moving {parent} into a bridge or \
          bond, reboot, or first {undo}stop the containers on {names}"
     );
+    if let Some(advice) = cx.diagnosis().replacement_advice(parent) {
+        message = format!("{message}; {advice}");
+    }
     // The whole host depends on this interface, not only the network.
     Finding::new(FindingCode::ParentAddressLost, Subject::Link, parent, message)
 }

@@ -35,7 +35,7 @@ struct Candidate {
 
 /// Returns `requested` with this host's LAN interface in place of `auto`. Fails instead of guessing, because the host
 /// keeps its choice.
-pub(super) fn resolve(cx: &Context, requested: &Parent, subnets: &[Subnet]) -> Result<Parent, Error> {
+pub(crate) fn resolve(cx: &Context, requested: &Parent, subnets: &[Subnet]) -> Result<Parent, Error> {
     if !requested.is_auto() {
         return Ok(requested.clone());
     }
@@ -61,11 +61,18 @@ pub(super) fn resolve(cx: &Context, requested: &Parent, subnets: &[Subnet]) -> R
 }
 
 /// Returns the best interface on which the host has an address in one of `subnets`.
-pub(super) fn in_subnets(cx: &Context, subnets: &[Subnet]) -> Result<Option<Parent>, Error> {
+pub(crate) fn in_subnets(cx: &Context, subnets: &[Subnet]) -> Result<Option<Parent>, Error> {
     let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
     let best = candidates(cx, &links, subnets)?.into_iter().find(|candidate| candidate.is_in_subnet);
     let Some(best) = best else { return Ok(None) };
     Ok(Some(Parent::Named { name: best.link.name.parse()?, steps: Vec::new() }))
+}
+
+/// Returns the interfaces that have a carrier and a default route, best first. `links` are all interfaces of the host.
+pub(super) fn with_default_route(cx: &Context, links: &[LinkInfo]) -> Result<Vec<LinkInfo>, Error> {
+    let mut found = candidates(cx, links, &[])?;
+    found.retain(|candidate| candidate.link.carrier && matches!(candidate.routing, Routing::Default { .. }));
+    Ok(found.into_iter().map(|candidate| candidate.link).collect())
 }
 
 /// Returns the interfaces that may lead to a LAN, best first.
@@ -85,7 +92,7 @@ fn candidates(cx: &Context, links: &[LinkInfo], subnets: &[Subnet]) -> Result<Ve
     Ok(found)
 }
 
-fn is_in(address: IpNet, subnets: &[Subnet]) -> bool {
+pub(super) fn is_in(address: IpNet, subnets: &[Subnet]) -> bool {
     subnets.iter().any(|subnet| subnet.prefix.contains(&address.addr()) || address.contains(&subnet.prefix))
 }
 
