@@ -79,6 +79,24 @@ fn printed_command_moves_every_container_to_another_nic() {
 }
 
 #[test]
+fn move_needs_no_usable_runtime() {
+    let switch = Switch::plain().unwrap();
+    let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
+    let _server = dhcp_server(&router, "192.168.1");
+    let host = Host::joined("host", &switch, "192.168.1.10/24").unwrap();
+    host.plug(&switch, "eth1", &Port::Plain).unwrap();
+    let daemon = TestDaemon::start(&host).unwrap();
+    daemon.ok("network create -d macvlan -o parent=eth0 -o dhcp=true lan".split(' ')).unwrap();
+
+    let setup = Setup::new();
+    setup.install("podman", "echo podman version 4.3.1");
+    setup.assert_fails(&daemon, "--parent eth0", "does not support network plugins");
+    let report = setup.report(&daemon, "--parent eth1");
+    assert_eq!(report["moved_from"], "eth0");
+    assert!(report["warnings"].to_string().contains("does not support network plugins"), "{report}");
+}
+
+#[test]
 fn copy_of_a_server_leaves_the_original_alone_until_that_is_gone() {
     let switch = Switch::plain().unwrap();
     let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();

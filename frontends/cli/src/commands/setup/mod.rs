@@ -170,10 +170,17 @@ fn lock(session: &Session) -> Result<File, Error> {
 fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Report, Error> {
     let mut daemon = session.daemon()?;
     let mut report = Report::new(args);
-    let (runtimes, unusable) = with_progress("Looking for container runtimes", || runtime::find(&args.name))?;
+    let (runtimes, mut unusable) = with_progress("Looking for container runtimes", || runtime::find(&args.name))?;
     report.warnings.clone_from(&unusable);
 
-    let mut network = match existing_network(args, &mut daemon, &runtimes)? {
+    let existing = existing_network(args, &mut daemon, &runtimes)?;
+    // A move needs no runtime, and a stopped Docker or an old Podman must not keep the other containers offline.
+    if existing.as_ref().is_some_and(|network| relocate::requested_parent(args, network).is_some()) {
+        unusable.clear();
+    }
+    runtime::require_one(&runtimes, &unusable)?;
+
+    let mut network = match existing {
         Some(network) => network,
         None if args.dry_run => {
             let (spec, plan) = definition::choose(args, &mut daemon, changes, &mut report)?;

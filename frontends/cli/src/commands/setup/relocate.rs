@@ -12,6 +12,13 @@ use super::{Args, definition, remedy};
 use crate::error::Error;
 use crate::output::progress::with_progress;
 
+/// Returns the parent that the arguments name, unless `network` already has it.
+pub(super) fn requested_parent<'a>(args: &'a Args, network: &NetworkView) -> Option<&'a str> {
+    let requested = args.parent.as_ref()?;
+    let is_still_automatic = requested == Parent::AUTO && network.options.get(PARENT.key) == Some(requested);
+    (*requested != network.parent && !is_still_automatic).then_some(requested)
+}
+
 /// Moves `network` if the arguments name another parent, and returns it as it is afterward.
 pub(super) fn follow_arguments(
     args: &Args,
@@ -21,11 +28,7 @@ pub(super) fn follow_arguments(
     changes: &mut Changes,
     report: &mut Report,
 ) -> Result<NetworkView, Error> {
-    let Some(requested) = &args.parent else { return Ok(network) };
-    let is_still_automatic = requested == Parent::AUTO && network.options.get(PARENT.key) == Some(requested);
-    if *requested == network.parent || is_still_automatic {
-        return Ok(network);
-    }
+    let Some(requested) = requested_parent(args, &network) else { return Ok(network) };
 
     let id = network.id.as_str();
     let planned = match daemon.send(&call::move_network(id, requested, true)) {

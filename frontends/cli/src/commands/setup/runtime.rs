@@ -47,7 +47,7 @@ pub(super) struct Installed {
     pub(super) stranded: Vec<Stranded>,
 }
 
-/// Returns the usable runtimes, and a message for each other one. Fails if there are only unusable ones.
+/// Returns the usable runtimes, and a message for each other one.
 pub(super) fn find(name: &str) -> Result<(Vec<Installed>, Vec<String>), Error> {
     let mut found = Vec::new();
     let mut unusable = Vec::new();
@@ -61,8 +61,6 @@ pub(super) fn find(name: &str) -> Result<(Vec<Installed>, Vec<String>), Error> {
             },
         }
     }
-
-    require_one(&found, &unusable)?;
     Ok((found, unusable))
 }
 
