@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use dhcp::fake::{MessageType, Server};
 use model::request::EndpointSpec;
-use model::view::EndpointView;
+use model::view::{EndpointView, Health};
 use model::{Container, ErrorCode, LinkName, MacAddr, Owner, Runtime};
 use testkit::until;
 use trunkline_engine::Error;
@@ -97,6 +97,8 @@ fn only_a_copy_gives_way_when_its_cable_is_plugged_in() {
         assert_eq!(web.addresses[0].addr(), address, "a disk that has moved keeps its addresses");
 
         fixture.kernel().change_host_link("eth0", |link| link.carrier = false);
+        // The engine merges the events that are queued for one link, and would then see no change.
+        until!(fixture.engine.network("n").unwrap().health != Health::Ready);
         fixture.kernel().add_neighbor(&eth0(), address, mac);
         server.lock().unwrap().received.clear();
         fixture.kernel().change_host_link("eth0", |link| link.carrier = true);

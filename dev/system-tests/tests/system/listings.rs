@@ -363,7 +363,9 @@ fn check_status_and_events_report_same_findings() {
         while !events().contains(code) {}
     }
     other.set_up("eth0").unwrap();
-    advice::follow_check(&fixture.daemon);
+    // The hint also offers a move to eth0, in case the LAN is there now. It is not.
+    advice::run(&fixture.daemon, &fixture.cli("check").stdout, "ip link set");
+    testkit::until!(advice::findings(&fixture.daemon).is_empty());
 }
 
 #[test]

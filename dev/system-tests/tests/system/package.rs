@@ -431,11 +431,15 @@ fn cluster_store_runs_as_its_own_unprivileged_unit() {
     // An upgrade restarts only the daemon.
     fixture.ok("dpkg -i /root/trunkline.deb");
     assert_eq!(store("MainPID"), pid);
-    // journald splits a long entry, and one of these has the forged verdict at the start of the second piece.
+    // journald splits a long entry. Only a few of these warnings pass the filter, so the first one shows where it does,
+    // and the second one has the forged verdict at the start of its second piece.
     let forged = "panic: crc mismatch ";
-    for shift in 0..forged.len() {
-        send_server_name(&host, &("x".repeat(shift) + &forged.repeat(2500)));
-    }
+    send_server_name(&host, &forged.repeat(2500));
+    let offset = testkit::wait_for("the second piece", || {
+        let journal = fixture.ok("journalctl -a -o cat -u trunkline-store");
+        journal.lines().filter(|line| !line.starts_with('{')).find_map(|line| line.find(forged))
+    });
+    send_server_name(&host, &("x".repeat(forged.len() - offset) + &forged.repeat(2500)));
     until!(fixture.machine.ok("journalctl -a -o cat -u trunkline-store | grep -q '^panic: crc mismatch'").is_ok());
     fixture.ok("systemctl stop trunkline-store");
     let found = testkit::wait_for("check reports the exits", || {
