@@ -124,6 +124,7 @@ fn owner(endpoint: &Endpoint, is_alias: bool) -> String {
     let labels = &endpoint.options.labels;
     let namespace = endpoint.container.namespace.as_ref().map_or("", Name::as_str);
     let kind = if endpoint.container.rootless { "user" } else { "namespace" };
+    let is_orchestrated = endpoint.container.namespace.is_some() && !endpoint.container.rootless;
 
     match labels.project().zip(labels.get(compose::SERVICE)) {
         // Each host names its exposed services by itself, so those of two hosts are never replicas.
@@ -131,7 +132,10 @@ fn owner(endpoint: &Endpoint, is_alias: bool) -> String {
         None if endpoint.exposed.is_some() => format!("{}/{}", endpoint.host, endpoint.display_name()),
         Some((project, service)) if !labels.is_one_off() => format!("{kind}/{namespace}/service/{project}/{service}"),
         _ if is_alias && labels.get(Labels::UNKNOWN).is_none() => format!("{kind}/{namespace}/alias"),
-        _ => format!("{kind}/{namespace}/container/{}", endpoint.display_name()),
+        // Kubernetes and Nomad name their pods and jobs for the whole cluster, and a job's allocations are replicas.
+        _ if is_orchestrated => format!("{kind}/{namespace}/container/{}", endpoint.display_name()),
+        // Other names are unique only on one host, so a namesake on another host is unrelated.
+        _ => format!("{kind}/{namespace}/container/{}/{}", endpoint.host, endpoint.display_name()),
     }
 }
 

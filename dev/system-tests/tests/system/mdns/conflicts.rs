@@ -1,10 +1,14 @@
 //! Tests who gets a name that several want.
 
+use std::net::IpAddr;
+
 use testkit::{DnsServer, until, until_eq};
 
 use super::{LAN, ROUTER, await_names, check, create_network, names, service, start};
+use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::host;
 use crate::fixtures::mdns::{self, Avahi};
 use crate::fixtures::testbed::{Runtime, Testbed};
 
@@ -110,6 +114,42 @@ fn replicas_share_a_name_and_another_project_waits_for_it() {
         await_names(bed, "photos", "photos.local");
         until!(check(bed).contains("web.local belongs to container blog-web-1"));
     });
+}
+
+#[test]
+fn namesakes_on_two_hosts_compete_but_replicas_and_aliases_share() {
+    let underlay = Underlay::new(3);
+    let etcd = underlay.etcd(1);
+    let store = format!("etcd://{}", etcd.addresses());
+    let [first, second] = [0, 1].map(|number| {
+        let host = &underlay.hosts[number];
+        DockerHost::start_with(host, &["--store", &store, "--advertise", "eth0", "--host-name", host.name()])
+    });
+    let _servers = [&first, &second].map(|node| DnsServer::start(&node.daemon, &[]).unwrap());
+    let resolve = |name| mdns::ask(&underlay.hosts[2], "192.168.56.13", name);
+    let address = |last| IpAddr::from([192, 168, 56, last]);
+
+    let flags = "-d trunkline-macvlan --ipam-driver trunkline -o parent=eth0 -o mdns=true --subnet 192.168.56.0/24";
+    for (node, last) in [(&first, 101), (&second, 102)] {
+        node.docker(&format!("network create {flags} lan"));
+        node.start_container(&format!("--net lan --ip {} --network-alias www", address(last)), "web");
+        node.start_container(
+            &format!("--net lan --ip {} {}", address(last + 10), service("shop", "api")),
+            "shop-api-1",
+        );
+        until!(!resolve("web").is_empty());
+    }
+
+    until_eq("www.local", &[address(101), address(102)], || resolve("www"));
+    until_eq("api.local", &[address(111), address(112)], || resolve("api"));
+    assert_eq!(resolve("web"), [address(101)]);
+    let check = || host::unwrapped(&second.daemon.cli(["check"]).unwrap().stdout);
+    until!(check().contains("web.local belongs to container web on h0"));
+
+    // The name follows a container that moves.
+    first.docker("rm -f web");
+    until_eq("web.local", &[address(102)], || resolve("web"));
+    until!(!check().contains("mdns_name_conflict"));
 }
 
 #[test]
