@@ -123,3 +123,23 @@ fn pruned_network_is_a_problem_only_while_a_stopped_container_needs_it() {
     let report = node.daemon.cli(["explain", "http://dns.local"]).unwrap().stdout;
     assert!(report.contains("bridge"), "{report}");
 }
+
+#[test]
+fn only_exposed_container_is_reported_after_a_change_of_image() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.node.docker("tag busybox other");
+    server.serve("films", "-p 8096:8096", 8096);
+    server.node.ok("expose films --name cinema");
+
+    for (image, advised) in [("other", "--name"), ("busybox", "--undo")] {
+        server.resolve("cinema");
+        server.node.docker("rm -f films");
+        server.node.docker(&format!("run -d --name films -p 8096:8096 {image} httpd -f -p 8096"));
+        until!(mdns::ask(&lan.laptop, LAPTOP, "cinema").is_empty());
+
+        let report = wait_for("a warning", || Some(check(&server)).filter(|report| report.contains("url_lost")));
+        advice::run(&server.node.daemon, &report, advised);
+        until!(!check(&server).contains("url_lost"));
+    }
+}

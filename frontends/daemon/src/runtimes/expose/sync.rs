@@ -54,7 +54,8 @@ fn run(exposer: &Exposer) {
                 tracing::debug!(%error, "failed to update the web port of a service that was exposed; will retry");
             }
             match exposer.engine.exposed().choices() {
-                Ok(choices) if choices.is_empty() => {
+                // A change of image can end the last choice. `check` then needs the containers to report the lost URL.
+                Ok(choices) if choices.is_empty() && choices.urls.is_empty() => {
                     for inventory in &mut inventories {
                         inventory.unsubscribe();
                     }
