@@ -80,6 +80,7 @@ const USERS: &[(Need, &[&str])] = &[
             "docs::",
             "explain::",
             "expose::",
+            "hardware::",
             "lifecycle::",
             "matrix::",
             "mdns::",

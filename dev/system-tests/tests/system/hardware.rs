@@ -1,6 +1,9 @@
 //! Tests what happens to a server's hardware: its cable moves to another NIC, and its disk is copied or moved.
 
-use std::net::IpAddr;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Shutdown};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::thread;
 
 use serde_json::json;
 use testkit::{DnsServer, Host, Podman, Port, Switch, TestDaemon, until, wait_for};
@@ -94,6 +97,50 @@ fn move_needs_no_usable_runtime() {
     let report = setup.report(&daemon, "--parent eth1");
     assert_eq!(report["moved_from"], "eth0");
     assert!(report["warnings"].to_string().contains("does not support network plugins"), "{report}");
+}
+
+/// Passes the requests of `client` to `daemon`, and hangs up once it has passed on one that moves a network.
+fn relay_until_move(mut client: UnixStream, mut daemon: UnixStream) -> io::Result<()> {
+    let mut responses = daemon.try_clone()?;
+    let mut to_client = client.try_clone()?;
+    thread::spawn(move || io::copy(&mut responses, &mut to_client));
+
+    let mut buffer = [0; 4096];
+    while let length @ 1.. = client.read(&mut buffer)? {
+        if String::from_utf8_lossy(&buffer[..length]).contains("/move?dry_run=false") {
+            client.shutdown(Shutdown::Both)?;
+        }
+        daemon.write_all(&buffer[..length])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn setup_does_not_claim_that_nothing_changed_after_it_has_lost_the_daemon() {
+    let switch = Switch::plain().unwrap();
+    let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
+    let _server = dhcp_server(&router, "192.168.1");
+    let host = Host::joined("host", &switch, "192.168.1.10/24").unwrap();
+    host.plug(&switch, "eth1", &Port::Plain).unwrap();
+    let daemon = TestDaemon::start(&host).unwrap();
+    daemon.ok("network create -d macvlan -o parent=eth0 -o dhcp=true lan".split(' ')).unwrap();
+
+    let relay = daemon.run_dir().join("relay.sock");
+    let listener = UnixListener::bind(&relay).unwrap();
+    let socket = daemon.socket();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let connection = UnixStream::connect(&socket).unwrap();
+            thread::spawn(move || relay_until_move(client, connection));
+        }
+    });
+
+    let setup = Setup::new();
+    let output = setup.command(&daemon, "--parent eth1").env("TRUNKLINE_SOCKET", &relay).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(text.contains("lost the connection"), "{text}");
+    assert!(!text.contains("Nothing was changed"), "{text}");
+    advice::run(&daemon, &text, "trunkline network ls");
 }
 
 #[test]

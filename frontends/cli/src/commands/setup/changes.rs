@@ -1,6 +1,6 @@
 //! Records what setup has created, and removes it again after a failure or a signal.
 
-use api::{Client, call};
+use api::{Client, ClientError, call};
 use model::{NetworkId, NetworkSpec};
 
 use super::runtime::Runtime;
@@ -71,10 +71,22 @@ impl Changes {
         }
 
         match with_progress("Undoing the changes", || self.remove_all(session)) {
-            Ok(()) => output::note(self.moved.as_deref().unwrap_or("Nothing was changed.")),
+            Ok(()) => output::note(self.outcome(&error)),
             Err(error) => output::warn(&format!("failed to remove the new network: {error}")),
         }
         error.code()
+    }
+
+    /// Says what remains of this run after `error`.
+    fn outcome(&self, error: &Error) -> &str {
+        match (&self.moved, error) {
+            (Some(moved), _) => moved,
+            // The daemon completes a request that it has begun, even after a crash.
+            (None, Error::Client(ClientError::ConnectionLost { .. } | ClientError::Unresponsive { .. })) => {
+                "The daemon may still have created or moved the network. To find out, run `trunkline network ls`."
+            }
+            (None, _) => "Nothing was changed.",
+        }
     }
 
     fn remove_all(&self, session: &Session) -> Result<(), Error> {
