@@ -35,7 +35,7 @@ use crate::managers::board::outcome::{Fault, Outcome};
 use crate::managers::dhcp::server_check;
 use crate::managers::probe::duplicates::DuplicateMac;
 use crate::managers::set::Managers;
-use crate::networks::uplink;
+use crate::networks::{podman, uplink};
 use crate::views::hosts;
 
 /// A handle to the board and to the engine's part of the tests. A test is identified by its name, and its subjects by
@@ -169,14 +169,13 @@ impl Diagnosis<'_> {
 
     /// Returns one of the MAC addresses that prove this host to be the copy of another one, even if that is off now.
     pub fn proof_of_copy(self) -> Option<DuplicateMac> {
-        let probe = &self.managers.probe;
-        probe.recorded_duplicates().into_iter().next().filter(|_| probe.is_copy(self.cx))
+        self.managers.probe.proof_of_copy(self.cx)
     }
 
-    /// Returns the endpoints that were taken from containers, which may still be running.
-    pub fn evicted_endpoints(self) -> Vec<model::Endpoint> {
-        // `check` reports a record that cannot be read.
-        crate::schema::list(&*self.cx.local, crate::schema::EVICTED).unwrap_or_default()
+    /// Returns the DNS servers that `podman network update --dns-add` has given to the Trunkline network `network`,
+    /// each with Podman's name of that network.
+    pub fn servers_added_in_podman(self, network: &str) -> Vec<(String, IpAddr)> {
+        podman::added_dns_servers(network)
     }
 
     /// Returns the IDs of the networks in this host's Docker, each with the Trunkline network that it uses.

@@ -4,6 +4,7 @@
 //! exists, a stopped container may still need the network.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
@@ -21,13 +22,23 @@ const CREATION_TIME: Duration = Duration::from_secs(10);
 /// The programs that hold a pod's namespaces.
 const INFRA_PROGRAMS: [&str; 2] = ["/catatonit", "/pause"];
 
-/// The fields of a Podman network file that identify the corresponding Trunkline network.
+/// The fields of a Podman network file that concern the corresponding Trunkline network.
 #[derive(Deserialize)]
 struct Definition {
     name: String,
     driver: String,
     #[serde(default)]
     options: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    network_dns_servers: Option<Vec<IpAddr>>,
+}
+
+impl Definition {
+    /// Returns the name of the Trunkline network. The `network` option selects an existing one, and without it both
+    /// have the same name.
+    fn trunkline_name(&self) -> &str {
+        self.options.as_ref().and_then(|options| options.get("network")).unwrap_or(&self.name)
+    }
 }
 
 /// Maps Trunkline network names to the Podman networks that use them.
@@ -40,18 +51,27 @@ pub(crate) fn networks() -> Result<BTreeMap<String, String>, Error> {
 }
 
 fn networks_in(directory: &Path) -> io::Result<BTreeMap<String, String>> {
-    let mut networks = BTreeMap::new();
-    for text in podman_files::read_all(directory)? {
-        let Ok(Definition { name, driver, options }) = serde_json::from_slice(&text) else { continue };
-        if !driver.starts_with("trunkline-") {
-            continue;
-        }
+    let all = definitions_in(directory)?;
+    Ok(all.iter().map(|definition| (definition.trunkline_name().to_owned(), definition.name.clone())).collect())
+}
 
-        // The `network` option selects an existing Trunkline network. Without it, both have the same name.
-        let joined = options.unwrap_or_default().remove("network");
-        networks.insert(joined.unwrap_or_else(|| name.clone()), name);
+/// Returns the DNS servers in Podman's definitions of the Trunkline network `network`, each with the definition's name.
+pub(crate) fn added_dns_servers(network: &str) -> Vec<(String, IpAddr)> {
+    let mut added = Vec::new();
+    for definition in definitions_in(Path::new(NETWORK_CONFIG_DIR)).unwrap_or_default() {
+        if definition.trunkline_name() == network {
+            let servers = definition.network_dns_servers.iter().flatten();
+            added.extend(servers.map(|server| (definition.name.clone(), *server)));
+        }
     }
-    Ok(networks)
+    added
+}
+
+/// Reads the definitions of the networks that have one of Trunkline's drivers.
+fn definitions_in(directory: &Path) -> io::Result<Vec<Definition>> {
+    let files = podman_files::read_all(directory)?;
+    let all = files.iter().filter_map(|text| serde_json::from_slice::<Definition>(text).ok());
+    Ok(all.filter(|definition| definition.driver.starts_with("trunkline-")).collect())
 }
 
 /// A container's OCI configuration, which Podman writes whenever the container starts, after attaching it, and deletes

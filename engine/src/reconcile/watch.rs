@@ -8,7 +8,7 @@ use model::{Network, Stage};
 
 use crate::context::Context;
 use crate::docker::{handoff_link, recreate_link};
-use crate::endpoints::{detach, evicted, run_sandboxes, sysctls};
+use crate::endpoints::{run_sandboxes, sysctls};
 use crate::interfaces::{host_ip, links, sandbox};
 use crate::managers::Repair;
 use crate::managers::set::Managers;
@@ -19,8 +19,8 @@ use crate::registry::Registry;
 
 /// Interval between shutdown checks after the kernel event stream has closed.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between looks at what no kernel event announces, such as a published port that another process frees.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between attempts to reserve published ports that another process is using.
+const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which locked endpoints and the interfaces of new Docker containers are looked at again.
 const FOLLOW_UP_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -53,21 +53,6 @@ fn retry_ports(cx: &Context, managers: &Managers) -> bool {
     !waiting.is_empty()
 }
 
-/// Detaches the endpoints whose addresses belong to the host of which this one is a copy. Returns `false` if this host
-/// cannot be a copy.
-fn give_way_to_original(cx: &Context, managers: &Managers) -> bool {
-    for id in managers.dhcp.take_endpoints_giving_way() {
-        let _guard = cx.locks.endpoint(&id);
-        tracing::warn!(endpoint = id.short(), "disconnecting a container, because this host is a copy of another one");
-        // Detach even if the record cannot be written, because the original is losing traffic.
-        let recorded = evicted::record_evicted(cx, &id);
-        if let Err(error) = detach::detach(cx, managers, &id).and(recorded) {
-            tracing::warn!(endpoint = id.short(), %error, "failed to disconnect the container");
-        }
-    }
-    managers.probe.may_be_copy()
-}
-
 /// Reconciles new Docker endpoints, which records their interfaces. Returns `false` if there are none.
 fn follow_new_handoffs(cx: &Context, managers: &Managers) -> bool {
     let waiting = recreate_link::unrecorded_interfaces(cx);
@@ -96,11 +81,11 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
     let mut round = 0;
     let mut disconnected = false;
     // Startup recovery may have found published ports in use.
-    let mut poll_at = Some(Instant::now() + POLL_INTERVAL);
+    let mut ports_at = Some(Instant::now() + PORT_RETRY_INTERVAL);
     let mut follow_up_at = Some(Instant::now() + FOLLOW_UP_INTERVAL);
 
     loop {
-        let next = [poll_at, follow_up_at].into_iter().flatten().fold(audit_at, Instant::min);
+        let next = [ports_at, follow_up_at].into_iter().flatten().fold(audit_at, Instant::min);
         let left = next.saturating_duration_since(Instant::now());
         let event = if disconnected {
             std::thread::sleep(left.min(SHUTDOWN_POLL_INTERVAL));
@@ -129,10 +114,9 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
             audit_at = Instant::now() + audit_interval;
             round = round.wrapping_add(1);
         }
-        if poll_at.is_none_or(|at| Instant::now() >= at) {
-            let awaits_ports = retry_ports(cx, managers);
-            let may_be_copy = give_way_to_original(cx, managers);
-            poll_at = (awaits_ports || may_be_copy).then(|| Instant::now() + POLL_INTERVAL);
+        if ports_at.is_none_or(|at| Instant::now() >= at) {
+            let is_waiting = retry_ports(cx, managers);
+            ports_at = is_waiting.then(|| Instant::now() + PORT_RETRY_INTERVAL);
         }
         if follow_up_at.is_some_and(|at| Instant::now() >= at) {
             retry_postponed_repairs(cx, managers);

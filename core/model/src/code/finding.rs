@@ -405,8 +405,8 @@ finding_codes! {
             "Another running host has this host's ID, because it was cloned and started during a store outage.",
             "Reboot the clone while the original is running.";
         HostCopied = "host_copied",
-            "Another machine uses the MAC addresses of this host's containers, so one of the two is probably a copy.",
-            "Shut down the copy, or reset it with the commands in the hint. Do not run them on the original.";
+            "Another machine answers with the MAC address of a container, as a copy of this host or an ARP cache does.",
+            "If there is no copy, set `probe=false` on the network. Otherwise, shut down the copy or reset it.";
         CertificateInvalid = "certificate_invalid",
             "A host of a managed cluster runs, but its certificate has expired, or its clock is so wrong that it or \
              its peers reject a valid one.",

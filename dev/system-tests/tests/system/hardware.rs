@@ -164,6 +164,9 @@ fn copy_of_a_server_leaves_the_original_alone_until_that_is_gone() {
     let refused = start_web(&copy);
     assert!(refused.stderr.contains("probably a copy"), "{refused}");
     until!(copy.cli(["check"]).unwrap().stdout.contains("host_copied"));
+    let report = host::unwrapped(&copy.cli(["check"]).unwrap().stdout);
+    let (harmless, _) = report.split_once("delete ").unwrap();
+    assert!(harmless.contains("`trunkline network update -o probe=false lan`"), "{report}");
     copy.ok(["gc"]).unwrap();
     assert!(server.leases().contains(" 192.168.1.100 "), "{}", server.leases());
     until!(reaches(&router, "192.168.1.100"));

@@ -165,6 +165,7 @@ impl DhcpManager {
         let Acquisition { cx, network, lan, client, .. } = *acquisition;
         let mut previous = kept::of_client(cx, network, client.id).map(|leases| leases.v4);
         self.reject_inherited_twin(acquisition, previous.as_ref())?;
+        let is_new_client = previous.is_none();
         previous.take_if(|lease| requested.is_some_and(|address| address != lease.address.addr()));
 
         let mut preferred = requested.or(previous_address);
@@ -201,11 +202,13 @@ impl DhcpManager {
                 ));
             }
 
-            let Some(conflict) = self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref()) else {
-                return Ok(HeldLease::new(lease));
-            };
-            // If the address is in use by the same client on another host, a DHCPDECLINE would end that one's lease.
-            self.reject_twin(acquisition, address)?;
+            // The same client may be on another host, whose lease a DHCPDECLINE would end. `find_conflict` does not see
+            // it if it has our own MAC address, and a new client had no address that could be probed earlier.
+            let conflict = self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref(), acquisition.own_mac());
+            if conflict.is_some() || (is_new_client && !acquisition.has_chosen_mac) {
+                self.reject_twin(acquisition, address)?;
+            }
+            let Some(conflict) = conflict else { return Ok(HeldLease::new(lease)) };
             decline(cx, &network, lan, &lease, &conflict)?;
             taken = conflict;
             // A server may offer a declined address again if the client asks for it.
@@ -225,7 +228,9 @@ impl DhcpManager {
         lease: &Lease,
         holder: Option<&Holder>,
     ) -> Result<Option<String>, Error> {
-        let Some(taken) = self.find_conflict(cx, network, lease, holder) else { return Ok(None) };
+        let Some(taken) = self.find_conflict(cx, network, lease, holder, Some(lease.client.mac)) else {
+            return Ok(None);
+        };
         decline(cx, network, lan, lease, &taken)?;
         Ok(Some(taken))
     }

@@ -3,17 +3,14 @@
 //! Both hosts have the same records, so their containers are the same DHCP clients. The server would confirm a lease to
 //! both, and end it at the request of either.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::{Endpoint, EndpointId, ErrorCode, Lease, Network};
+use model::{ErrorCode, Lease, Network};
 
 use crate::Error;
 use crate::context::Context;
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::request::Acquisition;
-use crate::managers::probe::conflicts;
 use crate::managers::probe::duplicates::{self, DuplicateMac};
 
 const CHECK_HINT: &str = "see the finding host_copied of `trunkline check`, which says what to do";
@@ -28,77 +25,42 @@ impl DhcpManager {
         acquisition: &Acquisition<'_>,
         previous: Option<&Lease>,
     ) -> Result<(), Error> {
+        let Acquisition { cx, network, client, .. } = *acquisition;
         let inherited = previous.filter(|lease| lease.since < self.started).map(|lease| lease.address.addr().into());
-        let Some(address) = self.probe.duplicate_address(acquisition.client.mac).or(inherited) else { return Ok(()) };
+        let Some(address) = self.probe.refused_address(client.mac).or(inherited) else { return Ok(()) };
         self.reject_twin(acquisition, address)?;
 
         // The original does not answer while it reboots, or while its container is stopped.
-        if !acquisition.has_chosen_mac && self.probe.is_copy(acquisition.cx) {
+        if !acquisition.has_chosen_mac && network.settings.probe && self.probe.proof_of_copy(cx).is_some() {
             let message = format!(
                 "network {}: address {address} belongs to the host of which this one is probably a copy; hint: \
                  {CHECK_HINT}",
-                acquisition.network.name
+                network.name
             );
             return Err(Error::Conflict(ErrorCode::MacInUse, message));
         }
         Ok(())
     }
 
-    /// Returns whether a running endpoint must give up its lease, because this host is a copy and the original has the
-    /// address. That happens if the copy has started the container while its cable was unplugged.
+    /// Fails if another machine keeps answering for `address` with the client's MAC address.
     ///
-    /// Only a host whose link has just come up gives way. An original that has moved to new hardware therefore keeps
-    /// its addresses when a copy appears.
-    pub(super) fn give_way_to_twin(
-        &self,
-        cx: &Context,
-        network: &Network,
-        endpoint: &Endpoint,
-        held: &HeldLease,
-    ) -> bool {
-        let is_newcomer = held.is_unconfirmed() || held.doubted_since.is_some();
-        if !is_newcomer
-            || !self.probe.is_on_other_hardware(cx)
-            || !conflicts::has_host_specific_mac(cx, network, endpoint)
-        {
-            return false;
-        }
-
-        let address = IpAddr::from(held.lease.address.addr());
-        let mac = held.lease.client.mac;
-        if !duplicates::is_used_elsewhere(cx, network, address, mac) {
-            return false;
-        }
-
-        let container = endpoint.display_name();
-        self.probe.record_duplicate(cx, DuplicateMac { network: network.id.clone(), container, address, mac });
-        self.giving_way.lock().insert(endpoint.id.clone());
-        true
-    }
-
-    /// Returns the endpoints that [`Self::give_way_to_twin`] has selected since the last call, for detaching them.
-    pub(crate) fn take_endpoints_giving_way(&self) -> BTreeSet<EndpointId> {
-        std::mem::take(&mut self.giving_way.lock())
-    }
-
-    /// Fails if another machine answers for `address` with the client's MAC address.
+    /// A MAC address that derives from the host's ID belongs to the host that still has its own NICs. There, an answer
+    /// comes from a copy or from an ARP cache, and neither is a reason to stop.
     pub(super) fn reject_twin(&self, acquisition: &Acquisition<'_>, address: IpAddr) -> Result<(), Error> {
-        let Acquisition { cx, network, client, name, .. } = *acquisition;
+        let Acquisition { cx, network, client, name, has_chosen_mac, .. } = *acquisition;
         let mac = client.mac;
-        if !duplicates::is_used_elsewhere(cx, network, address, mac) {
+        let is_rightful_owner = !has_chosen_mac && !self.probe.is_on_other_hardware(cx);
+        if is_rightful_owner || !duplicates::has_twin(cx, network, address, mac) {
             return Ok(());
         }
 
         let problem = format!("network {}: another machine already uses MAC address {mac} at {address}", network.name);
-        let message = if acquisition.has_chosen_mac {
-            format!(
-                "{problem}; hint: if one host is a copy of the other, stop the container on the copy; otherwise give \
-                 one of the two another address"
-            )
+        let message = if has_chosen_mac {
+            format!("{problem}; hint: {}", duplicates::duplicate_mac_hint(network))
         } else {
             let container = name.to_owned();
-            self.probe.record_duplicate(cx, DuplicateMac { network: network.id.clone(), container, address, mac });
-            format!("{problem}, so one of the two hosts is probably a copy of the other; hint: {CHECK_HINT}")
+            self.probe.record_refusal(cx, DuplicateMac { network: network.id.clone(), container, address, mac });
+            format!("{problem}, and this host has new network cards, so it is probably a copy; hint: {CHECK_HINT}")
         };
         Err(Error::Conflict(ErrorCode::MacInUse, message))
     }
@@ -107,7 +69,7 @@ impl DhcpManager {
     ///
     /// Once such a host is known, that goes for all leases, because its stopped containers do not answer.
     pub(super) fn may_belong_to_twin(&self, cx: &Context, network: &Network, lease: &Lease) -> bool {
-        self.probe.has_duplicates()
+        self.probe.has_duplicates(cx)
             || duplicates::is_used_elsewhere(cx, network, lease.address.addr().into(), lease.client.mac)
     }
 }

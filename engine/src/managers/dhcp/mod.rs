@@ -56,8 +56,6 @@ pub(crate) struct DhcpManager {
     host_access: Arc<HostAccessManager>,
     /// When this daemon started. An older lease may have come with a copy of another host's disk.
     started: Timestamp,
-    /// The endpoints whose addresses belong to the host of which this one is a copy.
-    giving_way: Mutex<BTreeSet<EndpointId>>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
     /// The client identifiers of the attaches that are in progress, by their future endpoints. No lease of theirs is
     /// released, and the lock is held while a release is sent, so that it cannot overtake their requests.
@@ -96,7 +94,6 @@ impl DhcpManager {
             board,
             host_access,
             started: crate::system::now(),
-            giving_way: Mutex::default(),
             endpoints: Mutex::default(),
             starting: Mutex::default(),
             advances: Mutex::default(),

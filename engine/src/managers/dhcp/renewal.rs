@@ -160,7 +160,7 @@ impl DhcpManager {
 
         let _guard = cx.locks.endpoint(id);
         let Some((network, endpoint, latest)) = self.leased_endpoint(cx, id) else { return };
-        if latest != held || self.give_way_to_twin(cx, &network, &endpoint, &held) {
+        if latest != held {
             return;
         }
         if let Some(Ok(outcome)) = &outcome {

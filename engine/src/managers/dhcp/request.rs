@@ -9,7 +9,7 @@ use std::time::Duration;
 use dhcp::{Goal, Outcome};
 use kernel::{LanInterface, Netns};
 use ledger::{Holder, Slot};
-use model::{EndpointId, FindingCode, Lease, LeaseClient, Network};
+use model::{EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Network};
 
 use crate::context::Context;
 use crate::interfaces::mac_filter;
@@ -48,6 +48,12 @@ pub(super) struct Acquisition<'a> {
 }
 
 impl Acquisition<'_> {
+    /// Returns the client's MAC address if no unrelated machine can have it, because it is this host's or derives from
+    /// this host's ID.
+    pub(super) fn own_mac(&self) -> Option<MacAddr> {
+        if self.has_chosen_mac { None } else { Some(self.client.mac) }
+    }
+
     fn ask(&self, goal: Goal, timeout: Duration) -> Result<Outcome, Error> {
         let policy = subnet::lease_policy(&self.network.settings, &self.network.subnets);
         let mut exchange = client::new_exchange(self.client.clone(), goal, policy, timeout)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use ledger::{Holder, Rank};
-use model::{Endpoint, FindingCode, Lease, Name, Network, Problem, Timestamp};
+use model::{Endpoint, FindingCode, Lease, MacAddr, Name, Network, Problem, Timestamp};
 
 use crate::addresses::recall;
 use crate::context::Context;
@@ -126,7 +126,7 @@ impl DhcpManager {
 
         // If the lease's subnet was learned, it may have been removed as unused while the container was stopped.
         let network = subnet::ensure_lease_subnet(cx, network, &lease).ok()?;
-        if self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref()).is_some() {
+        if self.find_conflict(cx, &network, &lease, acquisition.holder.as_ref(), acquisition.own_mac()).is_some() {
             return None;
         }
 
@@ -142,12 +142,14 @@ impl DhcpManager {
     /// Describes the endpoint or device that already uses the address of `lease`, if there is one.
     ///
     /// If the lease's `holder` is given, the static addresses of other containers also count while these are stopped.
+    /// A reply that carries the MAC address `own` does not count, because it may come from a switch's ARP cache.
     pub(super) fn find_conflict(
         &self,
         cx: &Context,
         network: &Network,
         lease: &Lease,
         holder: Option<&Holder>,
+        own: Option<MacAddr>,
     ) -> Option<String> {
         let address = IpAddr::from(lease.address.addr());
         if let Some(owner) = holder.and_then(|holder| static_address::stopped_owner(cx, network, address, holder)) {
@@ -164,7 +166,7 @@ impl DhcpManager {
         }
 
         let parent = network.parent.as_ref()?.as_str();
-        if cx.registry.lock().addresses.excluded.local().any(|own| own == (parent, address)) {
+        if cx.registry.lock().addresses.excluded.local().any(|local| local == (parent, address)) {
             return Some(format!("address {address} is assigned to this host on {parent}"));
         }
 
@@ -173,10 +175,10 @@ impl DhcpManager {
             // traffic to the container, so probe for the real owner even if the network has probes turned off.
             let mut probing = network.clone();
             probing.settings.probe = true;
-            let error = self.probe.ensure_addresses_unused(cx, &probing, &[address]).err()?.to_string();
+            let error = self.probe.ensure_unused_by_others(cx, &probing, &[address], own).err()?.to_string();
             let (reason, _hint) = model::split_hint(&error);
             return Some(reason.to_owned());
         }
-        self.probe.ensure_addresses_unused(cx, network, &[address]).err().map(|error| error.to_string())
+        self.probe.ensure_unused_by_others(cx, network, &[address], own).err().map(|error| error.to_string())
     }
 }

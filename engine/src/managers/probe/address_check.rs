@@ -180,6 +180,17 @@ impl ProbeManager {
         network: &Network,
         requested: &[IpAddr],
     ) -> Result<(), Error> {
+        self.ensure_unused_by_others(cx, network, requested, None)
+    }
+
+    /// Works like [`Self::ensure_addresses_unused`], but ignores the replies that carry the MAC address `own`.
+    pub(crate) fn ensure_unused_by_others(
+        &self,
+        cx: &Context,
+        network: &Network,
+        requested: &[IpAddr],
+        own: Option<MacAddr>,
+    ) -> Result<(), Error> {
         let mut free = requested.to_vec();
         free.retain(|&address| {
             !cx.registry.lock().addresses.has_claim(network, address) && network.subnet_of(address).is_some()
@@ -191,7 +202,12 @@ impl ProbeManager {
 
         let excluded = filter_excluded(cx, network, &free);
         let expected = [lan.addresses_in_use(), excluded.clone()].concat();
-        let mut found = lan.find_owners(network, &free, &expected);
+        let find_others = |addresses: &[IpAddr]| {
+            let mut found = lan.find_owners(network, addresses, &expected);
+            found.retain(|(_, mac)| Some(*mac) != own);
+            found
+        };
+        let mut found = find_others(&free);
 
         // Retry, because a removed endpoint keeps replying until the kernel has finished destroying its namespace.
         for _ in 0..STATIC_RETRIES {
@@ -199,7 +215,7 @@ impl ProbeManager {
             if !taken.is_empty() {
                 std::thread::sleep(REPLY_WAIT);
                 lan.evict(|address| taken.contains(address));
-                found = lan.find_owners(network, &taken, &expected);
+                found = find_others(&taken);
             }
         }
 

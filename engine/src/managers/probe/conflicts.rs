@@ -109,11 +109,11 @@ impl ProbeManager {
             let Some((endpoint, _)) = owners.get(&address) else { continue };
             if has_host_specific_mac(cx, network, endpoint) {
                 let container = endpoint.display_name();
-                self.record_duplicate(cx, DuplicateMac { network: network.id.clone(), container, address, mac });
+                self.record_sighting(DuplicateMac { network: network.id.clone(), container, address, mac });
             }
             let problem = format!(
-                "IP address {address} is also used by {mac} on {parent} (duplicate MAC address); hint: if one host is \
-                 a copy of the other, stop the container on the copy; otherwise change one of the two addresses"
+                "IP address {address} is also used by {mac} on {parent} (duplicate MAC address); hint: {}",
+                duplicates::duplicate_mac_hint(network)
             );
             conflicts.push((*endpoint, Problem::new(FindingCode::AddressConflict, problem)));
         }
@@ -191,7 +191,7 @@ fn macs_of(cx: &Context, endpoint: &Endpoint) -> Vec<MacAddr> {
 
 /// Returns whether the MAC address of `endpoint` derives from this host's ID, so that only a copy of the host can have
 /// it too. Other MAC addresses derive from the IP address, or were chosen by the user.
-pub(crate) fn has_host_specific_mac(cx: &Context, network: &Network, endpoint: &Endpoint) -> bool {
+fn has_host_specific_mac(cx: &Context, network: &Network, endpoint: &Endpoint) -> bool {
     let mut identities = vec![endpoint.name.to_string()];
     identities.extend(Holder::of(endpoint).identity());
     identities.extend(endpoint.owner.as_ref().map(ToString::to_string));

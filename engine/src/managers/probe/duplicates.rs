@@ -3,6 +3,10 @@
 //! On a DHCP network, a container's MAC address derives from the host's ID. Another machine can therefore have it only
 //! if one of the two hosts is a copy of the other, such as a cloned VM or a backup that was restored beside the
 //! original. A disk that has moved to new hardware looks the same from the inside, so only an answer on the LAN counts.
+//!
+//! Even an answer is weak evidence, because some switches and access points answer from their ARP cache, with the
+//! container's own MAC address. A *sighting* therefore only leads to a report, and keeps leases from being released.
+//! [`super::origin`] has the conditions under which containers do not start.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,7 +21,7 @@ use crate::managers::probe::ProbeManager;
 use crate::managers::probe::lan_listener::{REPLY_WAIT, Replies};
 use crate::registry::index::Key;
 
-/// The number of probes after which a machine that has answered before counts as gone.
+/// The number of probes that a machine must all answer to count as a twin, or all ignore to count as gone.
 const CONFIRM_ATTEMPTS: usize = 3;
 /// How long the kernel may take to delete the interfaces of a container that has stopped.
 const DELETION_TIME: Duration = Duration::from_secs(1);
@@ -36,48 +40,51 @@ pub struct DuplicateMac {
 }
 
 impl ProbeManager {
-    pub(crate) fn record_duplicate(&self, cx: &Context, duplicate: DuplicateMac) {
-        let mut origin = self.origin.lock();
-        if origin.duplicates.get(&duplicate.mac) != Some(&duplicate) {
-            origin.duplicates.insert(duplicate.mac, duplicate);
-            origin.save(cx);
-        }
+    /// Records that another machine has answered for a running container.
+    pub(super) fn record_sighting(&self, duplicate: DuplicateMac) {
+        self.sightings.lock().insert(duplicate.mac, duplicate);
     }
 
-    /// Returns the IP address at which another machine was last seen to answer with `mac`.
-    pub(crate) fn duplicate_address(&self, mac: MacAddr) -> Option<IpAddr> {
-        Some(self.origin.lock().duplicates.get(&mac)?.address)
+    /// Returns whether another machine may use the MAC address of any container.
+    pub(crate) fn has_duplicates(&self, cx: &Context) -> bool {
+        let has_sightings = !self.sightings.lock().is_empty();
+        has_sightings || self.proof_of_copy(cx).is_some()
     }
 
-    /// Returns whether another machine was seen to use the MAC address of any container.
-    pub(crate) fn has_duplicates(&self) -> bool {
-        !self.origin.lock().duplicates.is_empty()
-    }
-
-    pub(crate) fn recorded_duplicates(&self) -> Vec<DuplicateMac> {
-        self.origin.lock().duplicates.values().cloned().collect()
-    }
-
-    /// Probes the recorded duplicates again, and returns those that answer. The others are forgotten, unless this host
-    /// is a copy, whose original may only be rebooting.
+    /// Probes the known duplicates again, and returns those that answer. Forgets the other sightings.
     pub(crate) fn confirm_duplicates(&self, cx: &Context) -> Vec<DuplicateMac> {
-        let is_copy = self.is_copy(cx);
+        let mut known = self.sightings.lock().clone();
+        known.extend(self.origin.lock().refusals.clone());
+
         let mut confirmed = Vec::new();
-        for duplicate in self.recorded_duplicates() {
+        for duplicate in known.into_values() {
             let network = cx.registry.lock().networks.get(&duplicate.network).cloned();
             let answers = |network: Network| {
                 (0..CONFIRM_ATTEMPTS).any(|_| is_used_elsewhere(cx, &network, duplicate.address, duplicate.mac))
             };
             if network.is_some_and(answers) {
                 confirmed.push(duplicate);
-            } else if !is_copy {
-                let mut origin = self.origin.lock();
-                origin.duplicates.remove(&duplicate.mac);
-                origin.save(cx);
+            } else {
+                self.sightings.lock().remove(&duplicate.mac);
             }
         }
         confirmed
     }
+}
+
+/// Returns whether another machine answers each of several probes for `address` with the MAC address `mac`. A single
+/// reply may be stale or forged.
+pub(crate) fn has_twin(cx: &Context, network: &Network, address: IpAddr, mac: MacAddr) -> bool {
+    (0..CONFIRM_ATTEMPTS).all(|_| is_used_elsewhere(cx, network, address, mac))
+}
+
+/// Returns the hint for a container whose MAC address and IP address another machine seems to have too.
+pub(crate) fn duplicate_mac_hint(network: &Network) -> String {
+    format!(
+        "if that is only a switch or an access point that answers from its ARP cache, run `trunkline network update -o \
+         probe=false {}`; otherwise stop one of the two containers, or give it another address",
+        network.name
+    )
 }
 
 /// Returns whether another machine on the LAN of `network` answers for `address` with the MAC address `mac`.

@@ -13,9 +13,10 @@ mod origin;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use model::EndpointId;
+use model::{EndpointId, MacAddr};
 use parking_lot::Mutex;
 
+use crate::managers::probe::duplicates::DuplicateMac;
 use crate::managers::probe::lan_listener::LanListener;
 use crate::managers::probe::listeners::Listeners;
 use crate::managers::probe::origin::Origin;
@@ -26,6 +27,8 @@ pub(crate) struct ProbeManager {
     listeners: Listeners,
     /// The latest conflict that was reported for each endpoint, and when. A listener ends with its parent's carrier.
     reported: Mutex<BTreeMap<EndpointId, (String, Instant)>>,
+    /// The MAC addresses of running containers for which another machine has answered.
+    sightings: Mutex<BTreeMap<MacAddr, DuplicateMac>>,
     origin: Mutex<Origin>,
 }
 

@@ -1,13 +1,15 @@
 //! Remembers whether this host is a copy of another one.
 //!
-//! An answer with a container's MAC address proves that two hosts have the same records, but not which of them came
+//! An answer with a container's MAC address suggests that two hosts have the same records, but not which of them came
 //! first. Their NICs tell them apart: a host that has none of the NICs with which its records were made is the copy.
 //! Other NICs alone prove nothing, because a disk that has moved to a new machine has them too.
 //!
-//! A copy keeps its knowledge until the user resets it or runs `trunkline gc`. Otherwise it would take over the
-//! addresses of the original whenever that reboots.
+//! A host therefore counts as a copy only once it has other NICs, and has refused to start a container whose twin kept
+//! answering. It remembers that until the user resets it, runs `trunkline gc` or turns the probes off. Otherwise it
+//! would take over the addresses of the original whenever that reboots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use model::MacAddr;
@@ -28,7 +30,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Record {
     nics: BTreeSet<MacAddr>,
-    duplicates: Vec<DuplicateMac>,
+    refusals: Vec<DuplicateMac>,
 }
 
 #[derive(Debug, Default)]
@@ -37,16 +39,29 @@ pub(super) struct Origin {
     nics: BTreeSet<MacAddr>,
     /// When this daemon found that the host has none of `nics`.
     elsewhere_since: Option<Instant>,
-    /// The MAC addresses of this host's containers that another machine was seen to use.
-    pub(super) duplicates: BTreeMap<MacAddr, DuplicateMac>,
+    /// The containers that were not started on other NICs, because another machine had their MAC address.
+    pub(super) refusals: BTreeMap<MacAddr, DuplicateMac>,
 }
 
 impl Origin {
     /// Saves the record. If that fails, as on a full disk, only a restart of the daemon loses it.
-    pub(super) fn save(&self, cx: &Context) {
-        let record = Record { nics: self.nics.clone(), duplicates: self.duplicates.values().cloned().collect() };
+    fn save(&self, cx: &Context) {
+        let record = Record { nics: self.nics.clone(), refusals: self.refusals.values().cloned().collect() };
         if let Err(error) = cx.local.commit(Txn::new().put(KEY, schema::json(&record))) {
             tracing::warn!(%error, "failed to record this host's hardware");
+        }
+    }
+
+    /// Ends the time on other hardware if one of the recorded NICs is present. The refusals from that time must not
+    /// count after a later move.
+    fn look_for_own_nics(&mut self, cx: &Context) {
+        if self.elsewhere_since.is_none() || self.nics.is_disjoint(&present_nics(cx)) {
+            return;
+        }
+        self.elsewhere_since = None;
+        if !self.refusals.is_empty() {
+            self.refusals.clear();
+            self.save(cx);
         }
     }
 }
@@ -58,36 +73,52 @@ impl ProbeManager {
         let record: Record = entry.and_then(|entry| schema::read(KEY, &entry.value).ok()).unwrap_or_default();
 
         let mut origin = self.origin.lock();
-        origin.duplicates = record.duplicates.into_iter().map(|duplicate| (duplicate.mac, duplicate)).collect();
+        origin.refusals = record.refusals.into_iter().map(|duplicate| (duplicate.mac, duplicate)).collect();
         origin.nics = record.nics;
-
-        let present = present_nics(cx);
-        if origin.nics.is_empty() && !present.is_empty() {
-            origin.nics = present;
-            origin.save(cx);
-        } else if !origin.nics.is_empty() && origin.nics.is_disjoint(&present) {
+        if origin.nics.is_empty() {
+            origin.nics = present_nics(cx);
+            if !origin.nics.is_empty() {
+                origin.save(cx);
+            }
+        } else {
             origin.elsewhere_since = Some(Instant::now());
+            origin.look_for_own_nics(cx);
         }
         Ok(())
-    }
-
-    /// Returns whether the host had none of its recorded NICs at the last look. Does not ask the kernel.
-    pub(crate) fn may_be_copy(&self) -> bool {
-        self.origin.lock().elsewhere_since.is_some()
     }
 
     /// Returns whether the host has none of its recorded NICs. One of them may have appeared late, as USB adapters do.
     pub(crate) fn is_on_other_hardware(&self, cx: &Context) -> bool {
         let mut origin = self.origin.lock();
-        if origin.elsewhere_since.is_some() && !origin.nics.is_disjoint(&present_nics(cx)) {
-            origin.elsewhere_since = None;
-        }
+        origin.look_for_own_nics(cx);
         origin.elsewhere_since.is_some()
     }
 
-    /// Returns whether this host is proven to be the copy of another one, which need not be running now.
-    pub(crate) fn is_copy(&self, cx: &Context) -> bool {
-        self.has_duplicates() && self.is_on_other_hardware(cx)
+    /// Records that a container was not started, because this host is on other hardware and has met its twin.
+    pub(crate) fn record_refusal(&self, cx: &Context, duplicate: DuplicateMac) {
+        let mut origin = self.origin.lock();
+        if origin.refusals.get(&duplicate.mac) != Some(&duplicate) {
+            origin.refusals.insert(duplicate.mac, duplicate);
+            origin.save(cx);
+        }
+    }
+
+    /// Returns the IP address at which a twin has kept the container with the MAC address `mac` from starting.
+    pub(crate) fn refused_address(&self, mac: MacAddr) -> Option<IpAddr> {
+        Some(self.origin.lock().refusals.get(&mac)?.address)
+    }
+
+    /// Returns a refusal that shows this host to be the copy of another one, which need not be running now.
+    pub(crate) fn proof_of_copy(&self, cx: &Context) -> Option<DuplicateMac> {
+        if !self.is_on_other_hardware(cx) {
+            return None;
+        }
+        let refusals = self.origin.lock().refusals.clone();
+        let registry = cx.registry.lock();
+        // A user who turns the probes off has said that the answers on that LAN mean nothing.
+        let counts =
+            |refusal: &DuplicateMac| registry.networks.get(&refusal.network).is_none_or(|it| it.settings.probe);
+        refusals.into_values().find(counts)
     }
 
     /// Accepts the present NICs as this host's own, if no twin has appeared for a day. If the user has asked for it, it
@@ -97,7 +128,7 @@ impl ProbeManager {
             return false;
         }
 
-        let was_copy = self.has_duplicates();
+        let was_copy = self.proof_of_copy(cx).is_some();
         let is_due = self.origin.lock().elsewhere_since.is_some_and(|since| since.elapsed() >= SETTLING_TIME);
         let may_settle = if was_copy { is_requested && self.confirm_duplicates(cx).is_empty() } else { is_due };
         if may_settle && !dry_run {

@@ -19,6 +19,8 @@ type Inbox = Mutex<Vec<(Duration, AddressOwner)>>;
 struct Lan {
     /// Each device's reply delay.
     machines: BTreeMap<(IpAddr, MacAddr), Duration>,
+    /// Replies that are each sent only once.
+    stray_replies: Vec<(IpAddr, MacAddr)>,
     inboxes: Vec<Weak<Inbox>>,
     waits: Vec<(ThreadId, Duration)>,
     reflects: bool,
@@ -67,6 +69,11 @@ impl FakeKernel {
         });
     }
 
+    /// Makes the LAN of `parent` answer one more probe for `address`, as a stale cache or a forger can.
+    pub fn add_stray_reply(&self, parent: &LinkName, address: IpAddr, mac: MacAddr) {
+        self.on_lan(parent, |lan| lan.stray_replies.push((address, mac)));
+    }
+
     /// Makes the LAN of `parent` send this host's frames back to it.
     pub fn reflect_frames(&self, parent: &LinkName) {
         self.on_lan(parent, |lan| lan.reflects = true);
@@ -91,10 +98,16 @@ impl FakeKernel {
 
 impl LanProber for FakeProber {
     fn probe(&self, address: IpAddr) {
+        let reply = |mac| AddressOwner { address, mac, arp_reply: address.is_ipv4(), for_other_host: false };
+        let mut lan = self.lan.lock();
         let owners = (address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6]));
-        for ((_, mac), delay) in self.lan.lock().machines.range(owners) {
-            let owner = AddressOwner { address, mac: *mac, arp_reply: address.is_ipv4(), for_other_host: false };
-            self.inbox.lock().push((*delay, owner));
+        for ((_, mac), delay) in lan.machines.range(owners) {
+            self.inbox.lock().push((*delay, reply(*mac)));
+        }
+
+        if let Some(index) = lan.stray_replies.iter().position(|(known, _)| *known == address) {
+            let (_, mac) = lan.stray_replies.remove(index);
+            self.inbox.lock().push((Duration::ZERO, reply(mac)));
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use engine::{DuplicateMac, Outcome};
 use model::view::Finding;
-use model::{FindingCode, Installation, Owner, Runtime, Subject};
+use model::{FindingCode, Installation, Runtime, Subject};
 
 use super::{Test, every};
 use crate::diagnosis::doctor::context::{RunContext, Scope};
@@ -19,23 +19,25 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     let message = match (answering.first(), cx.diagnosis().proof_of_copy()) {
         (None, None) => return Outcome::Audited(Vec::new()),
         (Some(duplicate), Some(_)) => format!(
-            "this host is probably a copy, because it has new network cards, and another machine answers {}; hint: \
-             if this host replaces that machine, shut that one down, and check again. To keep both, delete this host's \
-             networks and settings: {}",
+            "this host is probably a copy, because it has new network cards, and another machine answers {}; hint: {}, \
+             and start your containers again. If this host replaces another machine, shut that one down, and check \
+             again. To keep both, delete this host's networks and settings: {}",
             describe(duplicate),
+            harmless_explanation(cx, duplicate),
             reset_instructions(cx)
         ),
         (None, Some(duplicate)) => format!(
             "this host is probably a copy, so it does not use the addresses of the machine that used to answer {}; \
-             hint: if that machine is gone for good, run `trunkline gc`, and start your containers again. To keep \
-             both, start that machine and its containers, and check again",
+             hint: if there is no such machine or it is gone for good, run `trunkline gc`, and start your containers \
+             again. To keep both, start that machine and its containers, and check again",
             describe(&duplicate)
         ),
         (Some(duplicate), None) => format!(
-            "another machine answers {}, so it is probably a copy of this host; hint: shut down the copy, or run \
-             `trunkline check` there. Only if you know that this host is the copy, delete its networks and settings: \
-             {}",
+            "another machine answers {}, so one of the two may be a copy of the other; hint: {}. Otherwise, shut down \
+             the copy, or run `trunkline check` there. Only if you know that this host is the copy, delete its \
+             networks and settings: {}",
             describe(duplicate),
+            harmless_explanation(cx, duplicate),
             reset_instructions(cx)
         ),
     };
@@ -46,18 +48,22 @@ fn describe(DuplicateMac { container, address, mac, .. }: &DuplicateMac) -> Stri
     format!("at {address} with the MAC address of container {container} ({mac})")
 }
 
-/// Returns the names of the containers of `runtime` that are, or were, running on one of this host's networks.
+/// Returns the advice for a user who has only one server. It must come before the reset, which deletes data.
+fn harmless_explanation(cx: &RunContext<'_>, duplicate: &DuplicateMac) -> String {
+    let network = cx.networks().iter().find(|network| network.id == duplicate.network);
+    format!(
+        "if you have only one such server, a switch or an access point is answering from its ARP cache, which is \
+         harmless. In that case, run `trunkline network update -o probe=false {}`",
+        network.map_or(duplicate.network.as_str(), |network| &network.name)
+    )
+}
+
+/// Returns the names of the containers of `runtime` that are running on one of this host's networks.
 fn running_containers(cx: &RunContext<'_>, runtime: Runtime) -> BTreeSet<String> {
-    let is_of_runtime = |owner: Option<&Owner>| owner.is_some_and(|owner| owner.runtime == runtime);
     let mut names = BTreeSet::new();
     for endpoint in cx.local_endpoints() {
-        if endpoint.exposed.is_none() && is_of_runtime(endpoint.owner.as_ref()) {
+        if endpoint.exposed.is_none() && endpoint.runtime() == Some(runtime) {
             names.insert(endpoint.name.to_string());
-        }
-    }
-    for endpoint in cx.diagnosis().evicted_endpoints() {
-        if is_of_runtime(endpoint.owner.as_ref()) {
-            names.insert(endpoint.display_name());
         }
     }
     names
