@@ -110,6 +110,12 @@ impl Engine {
         self.managers.dns.docker_container(sandbox)
     }
 
+    /// Returns the `--dns` servers of the Podman container in the network namespace with this `inode`, or else those of
+    /// its bridges. They are known only if the container is on a bridge.
+    pub fn chosen_podman_servers(&self, inode: u64) -> Vec<std::net::IpAddr> {
+        self.managers.dns.chosen_podman_servers(inode).unwrap_or_default()
+    }
+
     /// Returns the buffered events that occurred at or after `since`.
     pub fn events_since(&self, since: Timestamp) -> Vec<Arc<Event>> {
         self.cx.events.since(since)

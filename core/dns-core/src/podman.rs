@@ -8,13 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use hickory_proto::op::{self, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 use model::Resolver;
+use model::dns::PodmanBridge;
 
 use crate::message::{answers, dns_name};
 use crate::scope::{Lookup, Scope};
-use crate::{Client, Outcome, Query, Table, answered_addresses, outcome};
+use crate::{Client, Outcome, Query, Table, answered_addresses, outcome, reverse};
 
 /// The most names that are reserved for one client.
 const MAX_RESERVED_NAMES: usize = 256;
+
+/// A name that Podman accepts for no container.
+const NO_CONTAINER: &str = "-";
 
 /// The short names that one client has found on its bridges.
 ///
@@ -53,15 +57,19 @@ pub fn is_bridge_name(query: &Query) -> bool {
     query.name().is_some_and(|name| strip_domain(name, Resolver::PODMAN_DOMAIN).is_some())
 }
 
-/// Returns whether `query` is a reverse lookup.
-pub fn is_reverse(query: &Query) -> bool {
-    query.question.query_type == RecordType::PTR
+/// Returns whether `query` is a reverse lookup of an address on one of `bridges`.
+pub fn asks_for_address_on(query: &Query, bridges: &[PodmanBridge]) -> bool {
+    let Some(address) = query.name().and_then(reverse::address) else { return false };
+    bridges.iter().any(|bridge| bridge.subnet.contains(&address))
 }
 
-/// Builds the query that asks aardvark-dns for the container that `query` could mean. Returns `None` if no container
-/// can have such a name.
+/// Builds the query that asks aardvark-dns for the container that `query` could mean.
+///
+/// If no container can have such a name, it asks for [`NO_CONTAINER`], because the response still shows which bridge
+/// the client is on.
 pub fn bridge_query(query: &Query) -> Option<Vec<u8>> {
-    let name = dns_name(&format!("{}.{}", container_name(query.name()?), Resolver::PODMAN_DOMAIN))?;
+    let in_domain = |name: &str| dns_name(&format!("{name}.{}", Resolver::PODMAN_DOMAIN));
+    let name = query.name().map(container_name).and_then(in_domain).or_else(|| in_domain(NO_CONTAINER))?;
     let kind = if query.question.query_type == RecordType::AAAA { RecordType::AAAA } else { RecordType::A };
 
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
@@ -137,6 +145,15 @@ mod tests {
         }
         assert!(ask("web.dns.trunkline", RecordType::A).is_none());
         assert!(ask("db.example.com", RecordType::A).is_none());
+    }
+
+    #[test]
+    fn aardvark_dns_is_asked_even_if_no_container_can_have_the_name() {
+        let longest = [&*"a".repeat(62); 4].join(".");
+        for name in [longest.as_str(), "caf\u{e9}.example"] {
+            let asked = Query::parse(&bridge_query(&query(name, RecordType::A)).unwrap(), false).unwrap();
+            assert_eq!(asked.name(), Some("-.dns.podman"));
+        }
     }
 
     #[test]

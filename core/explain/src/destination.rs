@@ -158,6 +158,10 @@ impl<'a> Search<'a, '_> {
                 }
                 step
             }
+            // The name may mean a container on the bridge, and not one of those in the records.
+            Some(Resolution::SilentOnBridge(server, step)) => {
+                return Ok(Destination::Missing(unreachable_server(cx, source, server, step)));
+            }
             Some(Resolution::Failed(step) | Resolution::Silent(_, step) | Resolution::SilentForHost(.., step)) => {
                 let mut destination = self.recorded(named, &[])?;
                 if let Destination::Addresses(candidates) = &mut destination {
@@ -212,7 +216,9 @@ impl<'a> Search<'a, '_> {
                 Some(stopped) => vec![stopped.note(step.summary)],
                 None => vec![step],
             },
-            Resolution::Silent(server, step) => unreachable_server(cx, source, server, step),
+            Resolution::Silent(server, step) | Resolution::SilentOnBridge(server, step) => {
+                unreachable_server(cx, source, server, step)
+            }
             Resolution::SilentForHost(host, server, step) => {
                 unreachable_server(cx, &cx.inventory.host(&host), server, step)
             }

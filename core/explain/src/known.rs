@@ -96,11 +96,13 @@ fn names_on_path<'a>(cx: &RequestContext<'a>, report: &'a Report) -> BTreeSet<&'
 /// are complete.
 pub(crate) fn no_such_container(cx: &RequestContext<'_>, step: Step, guess: &str) -> Step {
     let host = cx.inventory.host_name(&cx.inventory.this);
+    let listing = "`trunkline endpoint ls` lists the containers on Trunkline's networks, and `docker ps` or \
+                   `podman ps` also lists those on bridges";
     match cx.observer.membership(&cx.inventory.this) {
-        Membership::Connected => step.with_fix(format!("{guess}. `trunkline endpoint ls` lists the containers")),
+        Membership::Connected => step.with_fix(format!("{guess}. {listing}")),
         Membership::Standalone => step
             .note(format!("{host} is in no cluster, so it knows no containers of other hosts"))
-            .with_fix("To list the containers that it knows, run `trunkline endpoint ls`"),
+            .with_fix(format!("{guess}. On this host, {listing}")),
         Membership::Disconnected => outdated(cx, &cx.inventory.this, step),
     }
 }

@@ -56,6 +56,8 @@ pub struct State {
     pub listeners: Vec<SocketAddr>,
     /// The ports that `docker-proxy` serves for the probe's protocol, each with the address to which it forwards.
     pub proxies: Vec<(u16, SocketAddr)>,
+    /// The ports among `listeners` that Podman only reserves for a container.
+    pub reserved_ports: Vec<u16>,
     /// The increase of each of the kernel's drop counters, by its name in nstat(8). Unchanged counters are omitted.
     pub drops: BTreeMap<String, u64>,
     /// Whether the connection tracking table is full.

@@ -337,6 +337,7 @@ pub struct ResolverConfig {
     /// The number of dots from which a name is first tried as it is.
     pub ndots: usize,
     /// The servers behind Docker's embedded resolver, each with whether Docker queries it from the host's namespace.
+    /// For a Podman container, these are the servers that the user has chosen.
     pub forwarders: Vec<(IpAddr, bool)>,
     /// Whether the user chose the `forwarders`. Otherwise, Trunkline's DNS server forwards in place of Docker.
     pub has_own_forwarders: bool,

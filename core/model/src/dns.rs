@@ -30,11 +30,33 @@ pub const REDIRECT_PORT: u16 = 61053;
 /// The address of the DNS server's listener in a Podman container.
 pub const PODMAN_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), REDIRECT_PORT);
 
+/// The directory in which root's Podman mounts the network namespaces of its containers.
+pub const PODMAN_NAMESPACES: &str = "/run/netns";
+
 /// The mark of the DNS server's sockets in a container.
 pub const REDIRECT_MARK: u32 = 53;
 
 /// The interval at which the DNS server shows a container's rules that it is working.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The ID of the DNS query with which `explain` tests the path to a server.
+pub const PATH_PROBE_ID: u16 = 0x746c;
+
+/// Returns the advice for making `server` the upstream server of Trunkline's DNS server, as a clause.
+pub fn upstream_advice(server: IpAddr) -> String {
+    format!("set TRUNKLINE_DNS_SERVER={server} in /etc/trunkline/dns.env and restart trunkline-dns")
+}
+
+/// Returns the warning, with its hint, for a container that has `server` because `podman network update --dns-add` has
+/// added it to Podman's `network`. Unlike on a bridge, the container then asks that server directly.
+pub fn replaced_server_warning(network: &str, server: IpAddr) -> String {
+    format!(
+        "--dns-add has given network {network} the DNS server {server}, which does not know the names of containers; \
+         hint: run `podman network update --dns-drop {server} {network}`, and restart the container. To keep using \
+         that server on a network with dns=true, {}",
+        upstream_advice(server)
+    )
+}
 
 /// How likely an endpoint is to serve clients, from best to worst. A name resolves to the best endpoints that have it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -142,6 +164,9 @@ pub struct LocalDnsEndpoint {
     /// The bridges that the endpoint's Podman container may be on, in the order in which to try them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bridges: Vec<PodmanBridge>,
+    /// The ID by which aardvark-dns knows that container.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub podman_id: String,
     /// Whether the endpoint's container is rootless and also on one of Podman's own networks.
     pub has_rootless_bridge: bool,
 }
@@ -256,7 +281,8 @@ pub enum DnsUpdate {
     /// The Docker container with this ID was added, changed or removed.
     DockerContainer(String, Option<DockerContainer>),
     /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them. In a
-    /// container, it also has an unconnected TCP socket and the directory of its `sandbox` file.
+    /// container, it also has an unconnected TCP socket and a directory. Under Docker, that directory has its `sandbox`
+    /// file. Under Podman, it has the configuration of aardvark-dns, and may be missing.
     Listener(DnsListener),
     /// A listener was removed, and its sockets must be closed.
     ListenerGone(DnsListener),

@@ -15,7 +15,7 @@ const ROOTFS: &str = "podman-trixie";
 ///
 /// The arguments are the root file system, an empty directory, the plugin, the daemon's run directory and its socket.
 ///
-/// - /run/netns and Podman's network definitions are shared with the test host, so the daemon sees the same paths.
+/// - /run/netns and the files of Podman's networks are shared with the test host, so the daemon sees the same paths.
 /// - Containers run without cgroups, but crun still requires a pure cgroup v2 mount. They get a cgroup namespace,
 ///   because their own mount would otherwise reset the real machine's cgroup options.
 /// - Containers have `TRUNKLINE_SOCKET` in their environment so that `TestDaemon` can find and kill them.
@@ -59,8 +59,10 @@ runroot = "/run/containers/storage"
 graphroot = "/var/lib/containers/storage"
 END
 cp --remove-destination /etc/hosts /etc/resolv.conf "$root/etc"
-mkdir -p /etc/containers/networks "$root/etc/containers/networks"
-mount --bind "$root/etc/containers/networks" /etc/containers/networks
+for directory in /etc/containers/networks /run/containers/networks; do
+    mkdir -p "$directory" "$root$directory"
+    mount --bind "$root$directory" "$directory"
+done
 cp /bin/busybox "$root/image/bin"
 for tool in cat ip ping sh sleep wget; do ln -s busybox "$root/image/bin/$tool"; done
 tar -C "$root/image" -c . | chroot "$root" podman import --quiet - busybox

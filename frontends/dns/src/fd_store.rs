@@ -15,8 +15,8 @@ use sd_notify::NotifyState;
 pub(crate) struct Descriptors {
     pub(crate) udp: UdpSocket,
     pub(crate) tcp: TcpListener,
-    /// In a container, the socket for outgoing TCP connections and the directory of the namespace's file.
-    pub(crate) sandbox: Option<(OwnedFd, OwnedFd)>,
+    /// In a container, the socket for outgoing TCP connections and the directory that the runtime's files are in.
+    pub(crate) sandbox: Option<(OwnedFd, Option<OwnedFd>)>,
 }
 
 impl Descriptors {
@@ -40,7 +40,7 @@ impl Descriptors {
 
         let udp = udp.map(UdpSocket::from)?;
         let tcp = tcp.map(TcpListener::from)?;
-        Some(Self { udp, tcp, sandbox: outgoing.zip(directory) })
+        Some(Self { udp, tcp, sandbox: outgoing.map(|outgoing| (outgoing, directory)) })
     }
 }
 
@@ -84,7 +84,8 @@ fn parse_name(name: &str) -> Option<DnsListener> {
 pub(crate) fn save(listener: &DnsListener, Descriptors { udp, tcp, sandbox }: &Descriptors) {
     let mut all = vec![udp.as_fd(), tcp.as_fd()];
     if let Some((outgoing, directory)) = sandbox {
-        all.extend([outgoing.as_fd(), directory.as_fd()]);
+        all.push(outgoing.as_fd());
+        all.extend(directory.as_ref().map(AsFd::as_fd));
     }
     save_descriptors(listener, &all);
 }

@@ -74,7 +74,7 @@ impl Server {
         let response = match &self.docker {
             Some(container) => container.respond(&self.service, query, from),
             None => match podman::respond(&self.service, query, &self.listener, from.ip()) {
-                Some(response) => response,
+                Some(response) => return response,
                 None => self.service.respond(query, &self.listener, from.ip()),
             },
         };

@@ -6,28 +6,25 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dns_core::{Outcome, Overrides, Query, Reply, address_response, outcome, podman};
-use model::dns::{DnsEndpoint, DnsListener, PodmanBridge};
+use model::dns::{DnsListener, PodmanBridge};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::config::PORT;
 use crate::exchange::{self, Target};
+use crate::failover::Plan;
 use crate::health::Health;
+use crate::mdns;
 use crate::relay::Relay;
 use crate::sandbox::Sandbox;
 use crate::service::{self, Response, Service};
+use crate::upstream::HostResolver;
 
-/// How long aardvark-dns may take to say whether a name is its own. After that, another container could get the name.
-const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The same after aardvark-dns has been silent, as it is if it has crashed.
-const SILENT_OWNERSHIP_TIMEOUT: Duration = Duration::from_millis(50);
-
-/// How long the shorter timeout applies. If aardvark-dns is only slow, its answers would otherwise never count.
-const SILENCE: Duration = Duration::from_secs(30);
+/// How long aardvark-dns may take to say whether a name is its own. By then, the client has repeated its query.
+const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server's side of one Podman container.
 pub(crate) struct Container {
@@ -36,8 +33,6 @@ pub(crate) struct Container {
     relay: Arc<Relay>,
     /// The state of the servers as seen from this container, which has its own routes and firewall.
     health: Arc<Health>,
-    /// When aardvark-dns last failed to respond within [`OWNERSHIP_TIMEOUT`], unless it has responded since.
-    silent_since: Mutex<Option<Instant>>,
     reserved: Mutex<podman::ReservedNames>,
 }
 
@@ -47,9 +42,24 @@ struct Request {
     query: Arc<Query>,
     listener: Arc<DnsListener>,
     from: IpAddr,
+    /// The ID by which aardvark-dns knows the container.
+    podman_id: String,
+    /// The bridges that the container may be on, in the order in which to try them.
+    bridges: Vec<PodmanBridge>,
 }
 
-/// Decides how to respond to a query. Returns `None` unless it comes from a container that may use aardvark-dns.
+/// The result of asking aardvark-dns whether it has a name.
+enum Ownership {
+    /// The container is on none of the bridges.
+    NoBridge,
+    /// aardvark-dns did not respond, or failed.
+    Unknown,
+    /// aardvark-dns sent this response on this bridge.
+    Known(PodmanBridge, Vec<u8>),
+}
+
+/// Decides how to respond to a query, including a lookup with multicast DNS. Returns `None` unless the query comes from
+/// a container that may use aardvark-dns.
 pub(crate) fn respond(
     service: &Arc<Service>,
     query: &Arc<Query>,
@@ -65,11 +75,23 @@ pub(crate) fn respond(
         return Some(Response::Ready(podman::refusal(query).map(|refusal| service.answer(refusal))));
     }
 
-    let bridges = own().map(|local| &local.bridges).find(|bridges| !bridges.is_empty())?.clone();
+    let local = own().find(|local| !local.bridges.is_empty())?;
     let container = service.listeners.podman_container(sender.sandbox.as_ref()?)?;
-    let request =
-        Request { service: Arc::clone(service), query: Arc::clone(query), listener: Arc::clone(listener), from };
-    Some(Response::Pending(Box::pin(async move { container.resolve(&request, &bridges).await })))
+    let mut bridges = local.bridges.clone();
+    bridges.retain(|bridge| container.sandbox.may_be_neighbor(bridge.gateway));
+    if bridges.is_empty() && !podman::is_bridge_name(query) {
+        return None;
+    }
+
+    let request = Request {
+        service: Arc::clone(service),
+        query: Arc::clone(query),
+        listener: Arc::clone(listener),
+        from,
+        podman_id: local.podman_id.clone(),
+        bridges,
+    };
+    Some(Response::Pending(Box::pin(async move { container.resolve(&request).await })))
 }
 
 impl Container {
@@ -78,122 +100,117 @@ impl Container {
             sandbox: Arc::clone(sandbox),
             relay: Arc::clone(relay),
             health: Arc::default(),
-            silent_since: Mutex::default(),
             reserved: Mutex::default(),
         }
     }
 
     /// Responds with a name on the container's bridges, or else with one of Trunkline's, or else with a public one.
-    async fn resolve(&self, request: &Request, bridges: &[PodmanBridge]) -> Option<Vec<u8>> {
-        let Request { service, query, .. } = request;
-        let mut bridge = None;
-        if let Some(question) = podman::bridge_query(query)
-            && let Some((found, response)) = self.ask(bridges, &question).await
-        {
-            let answer = response.and_then(|response| podman::bridge_answer(query, &response));
-            if query.asks_for_addresses() {
-                self.reserved.lock().record(query, answer.is_some());
+    async fn resolve(&self, request: &Request) -> Option<Vec<u8>> {
+        let Request { service, query, listener, from, .. } = request;
+        let bridge = match self.ask(&request.bridges, &podman::bridge_query(query)?).await {
+            Ownership::NoBridge => None,
+            // Any name can be the alias of a container on the bridge, so every other response could be wrong. Without
+            // one, the client asks again, as it would if it talked to aardvark-dns itself.
+            Ownership::Unknown => return None,
+            Ownership::Known(bridge, response) => {
+                let answer = podman::bridge_answer(query, &response);
+                if query.asks_for_addresses() {
+                    self.reserved.lock().record(query, answer.is_some());
+                }
+                if let Some(answer) = answer {
+                    return Some(service.answer(answer));
+                }
+                Some(bridge)
             }
-            if let Some(answer) = answer {
-                return Some(service.answer(answer));
-            }
-            bridge = Some(found);
-        }
+        };
         if podman::is_bridge_name(query) || (bridge.is_some() && self.is_absent(request)) {
             return Some(service.answer(address_response(query, None)?));
         }
 
-        match bridge {
-            Some(bridge) if !bridge.internal && !request.is_restricted() => self.forward(request, bridge).await,
-            // aardvark-dns must not forward this query, but it still knows the addresses on the bridge.
-            Some(bridge) if bridge.internal && podman::is_reverse(query) => {
-                match self.ask(&[bridge], query.bytes()).await {
-                    Some((_, Some(response))) if outcome(&response) == Outcome::Answer => query.fit(response),
-                    _ => request.respond_without_bridge().await,
-                }
-            }
-            _ => request.respond_without_bridge().await,
-        }
+        let response = match bridge {
+            Some(bridge) => self.respond_beyond(bridge, request),
+            None => service.respond(query, listener, *from),
+        };
+        mdns::lookup::extend(service, query, listener, *from, response).wait().await
     }
 
-    fn is_absent(&self, Request { service, query, listener, from }: &Request) -> bool {
+    fn is_absent(&self, Request { service, query, listener, from, .. }: &Request) -> bool {
         let table = service.table();
         self.reserved.lock().is_absent(query, &table, service::client(&table, listener, *from))
     }
 
-    /// Sends `question` to aardvark-dns, through the first of `bridges` that the container is on. Returns that bridge
-    /// with the response, if one arrives in time, or `None` if the container is on none of them.
-    async fn ask(&self, bridges: &[PodmanBridge], question: &[u8]) -> Option<(PodmanBridge, Option<Vec<u8>>)> {
-        let is_silent = self.silent_since.lock().is_some_and(|since| since.elapsed() < SILENCE);
-        let max_wait = if is_silent { SILENT_OWNERSHIP_TIMEOUT } else { OWNERSHIP_TIMEOUT };
-
+    /// Sends `question` to aardvark-dns, through the first of `bridges` that the container is on.
+    async fn ask(&self, bridges: &[PodmanBridge], question: &[u8]) -> Ownership {
         for bridge in bridges {
             let server = SocketAddr::new(bridge.gateway, PORT);
-            match timeout(max_wait, exchange::query_relay(&self.relay, server, question)).await {
-                Ok(Ok(response)) => {
-                    *self.silent_since.lock() = None;
-                    return Some((*bridge, Some(exchange::with_id_of(question, response))));
+            match timeout(OWNERSHIP_TIMEOUT, exchange::query_relay(&self.relay, server, question)).await {
+                Ok(Ok(response)) if outcome(&response) != Outcome::Failure => {
+                    return Ownership::Known(*bridge, response);
                 }
                 // The container's table rejects the queries to the bridges that it is not on.
                 Ok(Err(_)) => {}
-                Err(_) => {
-                    if !is_silent {
-                        *self.silent_since.lock() = Some(Instant::now());
-                    }
-                    return Some((*bridge, None));
-                }
+                Ok(Ok(_)) | Err(_) => return Ownership::Unknown,
             }
         }
-        None
+        Ownership::NoBridge
     }
 
-    /// Responds from Trunkline's records, and lets aardvark-dns forward other names. Only that server knows the
-    /// `--dns` flags of the container and its bridges.
-    async fn forward(&self, request: &Request, bridge: PodmanBridge) -> Option<Vec<u8>> {
-        let Request { service, query, listener, from } = request;
+    /// Responds to a query for a name that no container on `bridge` has.
+    ///
+    /// If the user has chosen upstream servers for the container or its bridges, no other server gets the query.
+    fn respond_beyond(&self, bridge: PodmanBridge, request: &Request) -> Response {
+        let Request { service, query, listener, from, .. } = request;
+        let is_restricted = request.is_restricted();
+        // aardvark-dns forwards nothing for an internal bridge, and knows nothing of network policies.
+        let may_use_aardvark = !bridge.internal && !is_restricted;
+        if podman::asks_for_address_on(query, &request.bridges) && (bridge.internal || !is_restricted) {
+            return self.forward(request, self.through_aardvark(bridge, query), Overrides::default());
+        }
+
         let overrides = match service.reply(query, listener, *from) {
             Reply::Forward(overrides) => overrides,
             // Trunkline forwards nothing for internal networks, but the bridge does. On a network's listener, another
             // container could have forged the query, so there the refusal stands and the resolver tries its next
             // server.
-            Reply::Answer(answer) if listener.sandbox.is_some() && outcome(&answer) == Outcome::Failure => {
-                Overrides::default()
+            Reply::Answer(answer)
+                if may_use_aardvark && listener.sandbox.is_some() && outcome(&answer) == Outcome::Failure =>
+            {
+                return self.forward(request, self.through_aardvark(bridge, query), Overrides::default());
             }
-            Reply::Answer(answer) => return Some(service.answer(answer)),
-            Reply::Drop => return None,
+            Reply::Answer(answer) => return Response::Ready(Some(service.answer(answer))),
+            Reply::Drop => return Response::Ready(None),
         };
 
-        let mut preferred = Vec::new();
-        if !request.is_in_leased_domain() {
-            let address = SocketAddr::new(bridge.gateway, PORT);
-            preferred.push(Target { address, tcp: query.is_tcp(), relay: Some(Arc::clone(&self.relay)) });
-        }
-        let plan = service.plan(query, listener, *from, preferred);
-        service.forward(&plan, &self.health, query, overrides).await
+        let directory = self.sandbox.directory.as_ref();
+        let plan = match directory.and_then(|it| kernel::aardvark::chosen_servers(it, &request.podman_id)) {
+            Some(servers) if servers.is_empty() => return service.respond(query, listener, *from),
+            // aardvark-dns respects the user's choice, even if this server could not find out what it is.
+            _ if may_use_aardvark => self.through_aardvark(bridge, query),
+            Some(servers) => service.plan_with(&servers, query, listener, *from),
+            None => return service.respond(query, listener, *from),
+        };
+        self.forward(request, plan, overrides)
+    }
+
+    fn through_aardvark(&self, bridge: PodmanBridge, query: &Query) -> Plan {
+        let address = SocketAddr::new(bridge.gateway, PORT);
+        let target = Target { address, tcp: query.is_tcp(), relay: Some(Arc::clone(&self.relay)) };
+        Plan::new(vec![target], 1, &HostResolver::read())
+    }
+
+    fn forward(&self, request: &Request, plan: Plan, overrides: Overrides) -> Response {
+        let service = Arc::clone(&request.service);
+        let query = Arc::clone(&request.query);
+        let health = Arc::clone(&self.health);
+        Response::Pending(Box::pin(async move { service.forward(&plan, &health, &query, overrides).await }))
     }
 }
 
 impl Request {
-    async fn respond_without_bridge(&self) -> Option<Vec<u8>> {
-        self.service.respond(&self.query, &self.listener, self.from).wait().await
-    }
-
     /// Returns whether a network policy chooses the servers to which the container's queries may be forwarded.
     fn is_restricted(&self) -> bool {
-        self.any_endpoint(|endpoint| endpoint.upstreams().is_some())
-    }
-
-    /// Returns whether the name belongs to the DNS servers in one of the container's leases.
-    fn is_in_leased_domain(&self) -> bool {
-        let name = self.query.name().unwrap_or_default();
-        self.any_endpoint(|endpoint| {
-            endpoint.local.as_ref().is_some_and(|local| crate::upstream::is_served_by(name, &local.lease))
-        })
-    }
-
-    fn any_endpoint(&self, condition: impl Fn(&DnsEndpoint) -> bool) -> bool {
         let table = self.service.table();
         let Some(sender) = service::sender(&table, &self.listener, self.from) else { return false };
-        table.siblings(sender).any(condition)
+        table.siblings(sender).any(|endpoint| endpoint.upstreams().is_some())
     }
 }

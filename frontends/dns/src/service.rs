@@ -12,7 +12,7 @@ use model::traffic::dns::Report;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 
-use crate::config::Flags;
+use crate::config::{Flags, PORT};
 use crate::exchange::Target;
 use crate::failover::{self, Plan};
 use crate::health::Health;
@@ -192,10 +192,7 @@ impl Service {
         let name = query.name().unwrap_or_default();
         let host = HostResolver::read();
         let table = self.table();
-        let own: Vec<&DnsEndpoint> = match sender(&table, listener, from) {
-            Some(sender) => table.siblings(sender).collect(),
-            None => Vec::new(),
-        };
+        let own = own_endpoints(&table, listener, from);
         let leases: Vec<_> =
             own.iter().filter_map(|endpoint| endpoint.local.as_ref()).map(|local| &local.lease).collect();
         let [trusted, fallback] = self.upstream.servers(name, &host, &leases);
@@ -215,12 +212,30 @@ impl Service {
         Plan::new(targets, trusted_count, &host)
     }
 
+    /// Selects only those `servers` to which a client's queries may be forwarded, because its user has chosen them.
+    pub(crate) fn plan_with(&self, servers: &[IpAddr], query: &Query, listener: &DnsListener, from: IpAddr) -> Plan {
+        let table = self.table();
+        let own = own_endpoints(&table, listener, from);
+        let allowed = servers.iter().filter(|server| may_query(&own, **server));
+        let targets = Vec::from_iter(allowed.map(|server| self.target(&table, (*server, PORT).into(), query.is_tcp())));
+        let trusted = targets.len();
+        Plan::new(targets, trusted, &HostResolver::read())
+    }
+
     fn target(&self, table: &Table, address: SocketAddr, tcp: bool) -> Target {
         let relay = table
             .with_address(address.ip())
             .filter(|endpoint| !endpoint.internal && endpoint.local.as_ref().is_some_and(|local| local.isolated))
             .find_map(|endpoint| self.listeners.relay(&endpoint.network, address.ip()));
         Target { address, tcp, relay }
+    }
+}
+
+/// Returns the endpoints of the container that sends queries to `listener` from the address `from`.
+fn own_endpoints<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Vec<&'t DnsEndpoint> {
+    match sender(table, listener, from) {
+        Some(sender) => table.siblings(sender).collect(),
+        None => Vec::new(),
     }
 }
 

@@ -95,7 +95,7 @@ fn leased_servers(lease: &Resolver) -> Vec<SocketAddr> {
 }
 
 /// Returns whether `lease` has DNS servers, and a search domain that contains the lowercase `name`.
-pub(crate) fn is_served_by(name: &str, lease: &Resolver) -> bool {
+fn is_served_by(name: &str, lease: &Resolver) -> bool {
     !lease.servers.is_empty() && is_in_search_domains(name, lease)
 }
 

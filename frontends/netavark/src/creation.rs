@@ -14,19 +14,28 @@ const COMPOSE_NETWORK: &str = "com.docker.compose.network";
 /// Validates a new network, and translates `--disable-dns` into an option.
 ///
 /// # Errors
-/// Returns [`Error::Unsupported`] if Podman would reject the network, or if no container could start on it.
+/// Returns [`Error::Unsupported`] if Podman would reject the network, if no container could start on it, or if
+/// its definition may have lost its options.
 pub fn prepare(kind: DriverKind, network: &mut Network) -> Result<(), Error> {
     let name = network.name.clone();
     let unsupported = |reason: String| Error::Unsupported { name: name.clone(), reason };
+    if is_from_docker_compose(network) {
+        // Without its options, the network could end up on another LAN, or without a protection that it should have.
+        return Err(unsupported(
+            "Podman does not pass on Compose's driver_opts, so the network's options are unknown; hint: create the \
+             network with `podman network create`, and declare it with `external: true` in the Compose file"
+                .into(),
+        ));
+    }
     if let Some(server) = network.network_dns_servers.iter().flatten().next() {
         return Err(unsupported(format!(
-            "Podman accepts --dns only with its own DNS server; hint: create the network without it, then run `podman \
-             network update --dns-add {server} {name}`"
+            "Podman accepts --dns only with its own DNS server; hint: create the network with -o dns=true instead, and \
+             {}",
+            model::dns::upstream_advice(*server)
         )));
     }
     routes::validate(network).map_err(unsupported)?;
     check_room_for_gateways(network).map_err(unsupported)?;
-    check_known_lan(kind, network).map_err(unsupported)?;
 
     if !disables_dns(network) || spec::network(kind, network)?.definition().is_none() {
         return Ok(());
@@ -62,33 +71,17 @@ fn check_room_for_gateways(network: &Network) -> Result<(), String> {
     Ok(())
 }
 
-/// Rejects a LAN network from Docker Compose that says neither its parent interface nor its subnet.
-///
-/// Podman drops the `driver_opts` of such a network. If they named a VLAN, its containers would silently get addresses
-/// on the host's main LAN instead.
-fn check_known_lan(kind: DriverKind, network: &Network) -> Result<(), String> {
-    let has_option = |key| network.options.as_ref().is_some_and(|options| options.contains_key(key));
-    let has_interface = network.network_interface.as_ref().is_some_and(|name| !name.is_empty());
-    let has_subnet = network.subnets.as_ref().is_some_and(|subnets| !subnets.is_empty());
-    let is_known = has_option("parent") || has_option("network") || has_interface || has_subnet;
-    if kind == DriverKind::Overlay || !is_from_docker_compose(network) || is_known {
-        return Ok(());
-    }
-    Err("Podman does not pass on Compose's driver_opts, so the parent interface is unknown; hint: create the network \
-         with `podman network create`, and declare it with `external: true` in the Compose file"
-        .into())
-}
-
 /// Returns whether Docker Compose has created the network through Podman's Docker API.
 ///
 /// For every driver but its own, that API disables DNS and drops all options except the MTU (`CreateNetwork` in
-/// Podman's `pkg/api/handlers/compat/networks.go`).
+/// Podman's `pkg/api/handlers/compat/networks.go`). The Python podman-compose passes the options, and sets other
+/// labels.
 fn is_from_docker_compose(network: &Network) -> bool {
     let has_label = network.labels.as_ref().is_some_and(|labels| labels.contains_key(COMPOSE_NETWORK));
-    has_label && network.dns_enabled == Some(false)
+    has_label && disables_dns(network)
 }
 
-/// Returns whether the user has passed `--disable-dns`. Compose's users have made no such choice.
+/// Returns whether the user has passed `--disable-dns`.
 pub(crate) fn disables_dns(network: &Network) -> bool {
-    network.dns_enabled == Some(false) && !is_from_docker_compose(network)
+    network.dns_enabled == Some(false)
 }

@@ -136,6 +136,12 @@ impl Plugin<'_> {
             let name = &attachment.network.name;
             eprintln!("warning: network {name}: published ports have no effect: the network is internal");
         }
+        let mut added = attachment.network.network_dns_servers.iter().flatten();
+        if !endpoint.name_servers.is_empty()
+            && let Some(server) = added.find(|server| !endpoint.name_servers.contains(server))
+        {
+            eprintln!("warning: {}", model::dns::replaced_server_warning(&attachment.network.name, *server));
+        }
         Ok(spec::status(&attachment, &endpoint))
     }
 

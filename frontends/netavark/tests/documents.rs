@@ -231,32 +231,33 @@ fn learned_subnet_is_not_added_to_the_definition() {
 
 #[test]
 fn disable_dns_is_applied_or_rejected() {
-    let has_dns = |kind: DriverKind, options: Value, labels: Value| {
-        let mut network = network(json!({
-            "name": "n", "driver": spec::file_name(kind), "dns_enabled": false, "options": options, "labels": labels,
-        }));
+    let has_dns = |kind: DriverKind, options: Value| {
+        let mut network =
+            network(json!({"name": "n", "driver": spec::file_name(kind), "dns_enabled": false, "options": options}));
         creation::prepare(kind, &mut network).ok()?;
         Some(spec::network(kind, &network).unwrap().definition().unwrap().resolve().unwrap().settings.dns)
     };
-    assert_eq!(has_dns(DriverKind::Overlay, Value::Null, Value::Null), Some(false));
-    assert_eq!(has_dns(DriverKind::Macvlan, Value::Null, Value::Null), Some(false));
-    assert_eq!(has_dns(DriverKind::Overlay, json!({"dns": "true"}), Value::Null), None);
-    assert_eq!(has_dns(DriverKind::Macvlan, json!({"mdns": "true"}), Value::Null), None);
-    assert_eq!(has_dns(DriverKind::Overlay, Value::Null, json!({"com.docker.compose.network": "app"})), Some(true));
+    assert_eq!(has_dns(DriverKind::Overlay, Value::Null), Some(false));
+    assert_eq!(has_dns(DriverKind::Macvlan, Value::Null), Some(false));
+    assert_eq!(has_dns(DriverKind::Overlay, json!({"dns": "true"})), None);
+    assert_eq!(has_dns(DriverKind::Macvlan, json!({"mdns": "true"})), None);
 }
 
 #[test]
-fn compose_network_needs_a_subnet_because_podman_drops_its_parent() {
-    let prepare = |subnets: Value| {
-        let mut network: Network = serde_json::from_value(json!({
-            "name": "iot_iot", "driver": "trunkline-macvlan", "dns_enabled": false, "options": {}, "subnets": subnets,
-            "labels": {"com.docker.compose.network": "iot"},
-        }))
-        .unwrap();
-        creation::prepare(DriverKind::Macvlan, &mut network)
-    };
-    assert!(prepare(Value::Null).unwrap_err().to_string().contains("external: true"));
-    prepare(json!([{"subnet": "192.168.1.0/24"}])).unwrap();
+fn network_of_docker_compose_is_rejected_because_podman_drops_its_options() {
+    for kind in [DriverKind::Macvlan, DriverKind::Ipvlan, DriverKind::Overlay] {
+        for subnets in [Value::Null, json!([{"subnet": "192.168.1.0/24"}])] {
+            let prepare = |label: &str| {
+                let mut network = network(json!({
+                    "name": "nvr_iot", "driver": spec::file_name(kind), "dns_enabled": false, "subnets": subnets,
+                    "options": {"mtu": "1400"}, "labels": {"com.docker.compose.project": "nvr", label: "iot"},
+                }));
+                creation::prepare(kind, &mut network)
+            };
+            assert!(prepare("com.docker.compose.network").unwrap_err().to_string().contains("external: true"));
+            prepare("io.podman.compose.project").unwrap();
+        }
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! [`Rtnl`] implements [`Kernel`] for the running kernel. For tests, the `fake` feature adds the in-memory
 //! `fake::FakeKernel` and the fault-injecting wrapper `faulty::FaultyKernel`.
 
+pub mod aardvark;
 pub mod child;
 mod describe;
 pub mod docker;

@@ -38,6 +38,8 @@ pub(crate) enum Need {
     NssResolve,
     /// The package with the Serf agent, for a machine to install again.
     SerfPackage,
+    /// The Python program podman-compose.
+    PodmanCompose,
     Dhcpcd,
     NetworkManager,
     Iperf,
@@ -136,6 +138,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Caddy, &["docs::clusters::proxy_", "docs::expose::recipes_", "docs::real_programs::"]),
     (Need::NssResolve, &["docs::"]),
     (Need::SerfPackage, &["package::gossip_"]),
+    (Need::PodmanCompose, &["docs::podman::"]),
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
@@ -205,6 +208,7 @@ impl Need {
             Self::Caddy => rootfs::download("caddy"),
             Self::NssResolve => rootfs::download("libnss-resolve"),
             Self::SerfPackage => rootfs::download("serf"),
+            Self::PodmanCompose => rootfs::download("podman-compose"),
             Self::Dhcpcd => rootfs::download("dhcpcd-base"),
             Self::NetworkManager => rootfs::download("network-manager"),
             Self::Iperf => services::unpack(&[services::IPERF]),

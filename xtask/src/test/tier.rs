@@ -109,6 +109,7 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     "cluster::repair::only_voter_",
     "cluster::revocation::member_that_missed_",
     "diagnosis::only_broken_",
+    "dns::podman::silence_",
     "docker::host_access::routing_rule_",
     "docker::state_stays_",
     "expose::advice::explain_names_",

@@ -12,7 +12,8 @@ use crate::inventory::Site;
 use crate::observation::{Flow, Route, Space};
 use crate::runtime::{NetworkMode, Selector};
 use crate::trail::Handoff;
-use crate::{Cause, Direction, Protocol, Status, Step, StepKind, containers, narrate, trail};
+use crate::url::Url;
+use crate::{Cause, Direction, Protocol, Status, Step, StepKind, containers, lan, narrate, trail};
 
 /// The command that restores the firewall rules of root's Podman containers.
 pub(crate) const PODMAN_RELOAD: &str = "podman network reload --all";
@@ -38,11 +39,36 @@ pub(crate) fn untranslated(leg: &Leg<'_>, steps: &[Step]) -> Option<Step> {
     }
 
     let candidates = containers::on_host(cx, &site.host, Selector::Port(PortProtocol::Tcp, asked.port()));
-    let found = candidates.iter().find(|found| is_behind_podman_rule(leg, found, asked))?;
+    let Some(found) = candidates.iter().find(|found| is_behind_podman_rule(leg, found, asked)) else {
+        return if arrival.at.state.reserved_ports.contains(&asked.port()) {
+            only_reserved(leg, site, asked)
+        } else {
+            None
+        };
+    };
     let summary = format!("The rule that forwards port {} to {} is missing", asked.port(), found.container.name);
     let step = Step::failed(StepKind::Nat, Cause::NatMissing, cx.place(site), summary)
         .note("Podman does not restore its rules after a firewall reload, and has none for an internal network");
     Some(step.with_fix(cx.run_in(site, "", PODMAN_RELOAD)))
+}
+
+/// Reports the socket `asked` of a `host`, which Podman has reserved for a container that has that port on the LAN.
+fn only_reserved(leg: &Leg<'_>, host: &Site, asked: SocketAddr) -> Option<Step> {
+    let cx = leg.cx;
+    let port = asked.port();
+    let endpoint = lan::endpoints(cx).find(|endpoint| {
+        let mut tcp = endpoint.published.iter().filter(|ports| ports.protocol == PortProtocol::Tcp);
+        let is_own = endpoint.host == host.host && endpoint.exposed.is_none();
+        is_own && endpoint.runtime() == Some(Runtime::Podman) && tcp.any(|ports| ports.host_ports().contains(&port))
+    })?;
+
+    let fix = match &cx.url {
+        Some(url) => format!("Open {} instead", Url { host: lan::names::host_of(endpoint)?, ..url.clone() }),
+        None => format!("Connect to {} instead", SocketAddr::new(endpoint.ips().next()?, port)),
+    };
+    let summary = format!("Podman only reserves port {port} in {}, where nothing answers", cx.name(host));
+    let note = format!("{} publishes its ports on its own address, not on the host's", endpoint.name);
+    Some(Step::failed(StepKind::Socket, Cause::NotListening, cx.place(host), summary).note(note).with_fix(fix))
 }
 
 /// Returns whether Podman must forward the host's socket `asked` to a running container on one of its own bridges.

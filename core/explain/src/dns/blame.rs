@@ -2,15 +2,20 @@
 
 use std::net::IpAddr;
 
-use super::{DOCKER_RESOLVER, Lookup, MAX_SERVERS, Resolution};
+use model::Resolver;
+use model::view::EndpointView;
+
+use super::{DOCKER_RESOLVER, Lookup, MAX_SERVERS, Resolution, is_podmans};
+use crate::diagnose::published::PODMAN_RELOAD;
 use crate::inventory::Site;
+use crate::observation::Route;
 use crate::query::{Action, Answer, DnsResponse};
 use crate::{Cause, Family, Step, network_policy, step};
 
 impl Lookup<'_> {
     /// Decides whether `server` is at fault itself or forwards to a server that is.
     pub(super) fn blame(&self, server: IpAddr, response: &DnsResponse) -> Resolution {
-        if server != DOCKER_RESOLVER && !self.is_ours(server) {
+        if server != DOCKER_RESOLVER && !self.is_ours(server) && !self.bridge_servers().contains(&server) {
             return self.blame_foreign(server, response);
         }
 
@@ -38,6 +43,42 @@ impl Lookup<'_> {
         let summary = format!("DNS server {server} cannot resolve {} through its upstream servers", self.name);
         let fix = "Check the upstream servers in its configuration, and whether the network is internal";
         Resolution::Failed(self.fail(Cause::DnsUpstreamFailed, summary).note(symptom).with_fix(fix))
+    }
+
+    /// Reports aardvark-dns if it does not respond. Trunkline's server asks it first, and then does not respond either.
+    pub(super) fn blame_aardvark(&self) -> Option<Resolution> {
+        let server = self.bridge_servers().into_iter().min()?;
+        // aardvark-dns does not forward the names in its own domain.
+        let name = format!("trunkline.{}.", Resolver::PODMAN_DOMAIN);
+        let response @ DnsResponse::Silent(_) = self.query(self.site, server, &name, Family::Ipv4)? else {
+            return None;
+        };
+
+        let summary = format!("Podman's DNS server, aardvark-dns, is not responding at {server}: {response}");
+        let host = self.cx.inventory.host_name(&self.site.host);
+        let fix = format!("On {host}, kill aardvark-dns if it hangs. To start it again, run `{PODMAN_RELOAD}`");
+        Some(Resolution::SilentOnBridge(server, self.fail(Cause::DnsServerFailed, summary).with_fix(fix)))
+    }
+
+    /// Returns the source's addresses of aardvark-dns, if Trunkline's server answers for them. They are the host's
+    /// addresses on Podman's own bridges.
+    pub(super) fn bridge_servers(&self) -> Vec<IpAddr> {
+        let endpoints = &self.source.endpoints;
+        let is_redirected = |endpoint: &&EndpointView| {
+            is_podmans(endpoint) && !endpoint.container.rootless && !endpoint.name_servers.is_empty()
+        };
+        if !endpoints.iter().any(is_redirected) {
+            return Vec::new();
+        }
+
+        let host = Site::host(&self.site.host);
+        let mut servers = self.config.servers.clone();
+        servers.retain(|server| {
+            let is_on_network = endpoints.iter().flat_map(|it| &it.addresses).any(|own| own.contains(server));
+            let is_elsewhere = is_on_network || server.is_loopback() || self.is_ours(*server);
+            !is_elsewhere && self.cx.route_to(&host, *server) == Some(Route::Local)
+        });
+        servers
     }
 
     /// Reports the failure of a server that is neither Trunkline's nor Docker's.
@@ -98,7 +139,10 @@ impl Lookup<'_> {
     fn blame_forwarding(&self, server: IpAddr, symptom: &str) -> Option<Resolution> {
         let is_docker = server == DOCKER_RESOLVER;
         let servers = super::config(self.cx, &Site::host(&self.site.host), self.name)?.servers;
-        if !is_docker || !self.config.has_own_forwarders {
+        // A Docker container can have Trunkline's server as its own forwarder, which then asks the host's servers.
+        let has_own =
+            self.config.has_own_forwarders && (is_docker || self.source.endpoints.iter().any(|it| is_podmans(it)));
+        if !has_own {
             let from_host: Vec<_> = servers.iter().map(|upstream| (*upstream, true)).collect();
             if let Some(resolution) = self.blame_upstreams(server, &from_host, symptom) {
                 return Some(resolution);
@@ -111,7 +155,7 @@ impl Lookup<'_> {
         // A container writes its own resolv.conf, so it must not choose where the host sends packets.
         let mut forwarders = self.config.forwarders.clone();
         forwarders.retain(|(upstream, from_host)| !from_host || servers.contains(upstream));
-        if is_docker { self.blame_upstreams(server, &forwarders, symptom) } else { None }
+        if is_docker || has_own { self.blame_upstreams(server, &forwarders, symptom) } else { None }
     }
 
     /// Queries `upstreams`, each from the host or else from the source, and reports those before the first that works.
@@ -134,7 +178,7 @@ impl Lookup<'_> {
         }
 
         let servers = step::list(failed.iter().map(|(upstream, ..)| upstream));
-        let setting = if server == DOCKER_RESOLVER && self.config.has_own_forwarders {
+        let setting = if self.config.has_own_forwarders && **sender == *self.site {
             format!("the DNS servers of {}", self.source.name)
         } else {
             format!("the servers in /etc/resolv.conf on {}", self.cx.name(&host))

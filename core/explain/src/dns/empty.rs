@@ -11,7 +11,10 @@ impl Lookup<'_> {
     /// Reports that `server` has no address. `exists` is whether its answer was empty instead of NXDOMAIN.
     pub(super) fn not_found(&self, server: IpAddr, exists: bool, families: &[Family]) -> Step {
         let name = self.name;
-        let is_forwarder = server == DOCKER_RESOLVER || self.is_ours(server) || server.is_loopback();
+        let is_forwarder = server == DOCKER_RESOLVER
+            || self.is_ours(server)
+            || server.is_loopback()
+            || self.bridge_servers().contains(&server);
         let upstream = if is_forwarder && self.is_forwarded() { self.empty_upstream(families) } else { None };
         let origin = upstream.unwrap_or(server);
 

@@ -7,8 +7,9 @@ mod empty;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use model::HostId;
 use model::dns::{LAN_IPV4, LAN_IPV6};
+use model::view::EndpointView;
+use model::{HostId, Runtime};
 
 use crate::context::RequestContext;
 use crate::inventory::{PathEnd, Site};
@@ -30,6 +31,8 @@ pub(crate) enum Resolution {
     Failed(Step),
     /// A server did not respond, so the path to it must be tested.
     Silent(IpAddr, Step),
+    /// Like `Silent`, for aardvark-dns, without which no name resolves.
+    SilentOnBridge(IpAddr, Step),
     /// Like `Silent`, for a query that this host forwards.
     SilentForHost(HostId, IpAddr, Step),
 }
@@ -57,6 +60,9 @@ pub(crate) fn resolve(
     if let Some(found) = lookup.in_hosts_file(families) {
         return Some(found);
     }
+    if let Some(resolution) = lookup.blame_aardvark() {
+        return Some(resolution);
+    }
 
     let mut failures = Vec::new();
     for &server in lookup.config.servers.iter().take(MAX_SERVERS) {
@@ -74,14 +80,18 @@ pub(crate) fn resolve(
     Some(Resolution::Failed(step.with_fix(fix)))
 }
 
-/// Looks up a container's name where the source can be expected to know it: in its hosts file, and at Trunkline's or
-/// Docker's DNS server. Returns `None` if the source uses neither.
+/// Looks up a container's name if the source can be expected to know it. A Podman container can, because Podman's own
+/// networks have names. Other sources must have it in their hosts file, or use Trunkline's or Docker's DNS server.
 pub(crate) fn resolve_container(
     cx: &RequestContext<'_>,
     source: &PathEnd<'_>,
     name: &str,
     families: &[Family],
 ) -> Option<Resolution> {
+    if source.endpoints.iter().any(|endpoint| is_podmans(endpoint)) {
+        return resolve(cx, source, name, families);
+    }
+
     let lookup = Lookup::new(cx, source, name)?;
     if let Some(found) = lookup.in_hosts_file(families) {
         return Some(found);
@@ -99,6 +109,11 @@ pub(crate) fn resolve_container(
             Some(Resolution::Failed(lookup.fail(Cause::DnsServerFailed, summary)))
         }
     }
+}
+
+/// Returns whether Podman has connected a container to the network through `endpoint`.
+fn is_podmans(endpoint: &EndpointView) -> bool {
+    endpoint.exposed.is_none() && endpoint.runtime() == Some(Runtime::Podman)
 }
 
 /// Returns whether `server` is in the resolv.conf of `host`.
@@ -221,7 +236,14 @@ impl<'a> Lookup<'a> {
         let network = &endpoint.network;
         let source = &self.source.name;
         if !self.source.is_on(&endpoint.network_id) {
-            return step.with_fix(format!("Connect {source} to network {network}, which {label} is on"));
+            // Docker refuses to give a container a second interface in one subnet.
+            let shares_subnet =
+                |own: &&&EndpointView| endpoint.ips().any(|ip| own.addresses.iter().any(|subnet| subnet.contains(&ip)));
+            let change = match self.source.endpoints.iter().filter(|own| own.exposed.is_none()).find(shares_subnet) {
+                Some(own) => format!("Move {source} from network {}", own.network),
+                None => format!("Connect {source}"),
+            };
+            return step.with_fix(format!("{change} to network {network}, which {label} is on"));
         }
         let Some(ours) = endpoint.name_servers.first() else {
             let enable = self.cx.set_option(network, "dns", "true");

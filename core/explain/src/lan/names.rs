@@ -142,7 +142,7 @@ pub(crate) fn url_of(endpoint: &EndpointView) -> Option<String> {
 }
 
 /// Returns the endpoint's best `.local` name, or else its first address.
-pub(super) fn host_of(endpoint: &EndpointView) -> Option<String> {
+pub(crate) fn host_of(endpoint: &EndpointView) -> Option<String> {
     endpoint.mdns_names.first().cloned().or(endpoint.ips().next().map(|address| address.to_string()))
 }
 

@@ -190,8 +190,8 @@ finding_codes! {
             "A container's lookups do not reach the DNS server, so only Docker's or Podman's own server answers them.",
             "Check that `nft` is installed, and restart the `trunkline-dns` service.";
         DnsServersDisagree = "dns_servers_disagree",
-            "A Podman container has DNS servers that know different names, and Podman lists them in random order.",
-            "Enable `dns` on the Trunkline network. If the container is rootless, use a pod instead of a bridge.",
+            "A Podman container has a DNS server that does not know the names on all of the container's networks.",
+            "Enable `dns` on the network, and undo any `--dns-add`. A rootless container needs a pod, not a bridge.",
             severity: Warning,
             caused_by: [PARENT, ATTACHMENT, DNS_SERVER, &[Self::DnsLookupFailed]];
         DnsUpstreamUnreachable = "dns_upstream_unreachable",

@@ -1,7 +1,7 @@
 //! The table that puts the DNS server in front of aardvark-dns, which resolves the names on Podman's own bridges.
 
 use model::FindingCode;
-use model::dns::{HEARTBEAT_INTERVAL, PODMAN_LISTENER, PodmanBridge, REDIRECT_MARK, REDIRECT_PORT};
+use model::dns::{HEARTBEAT_INTERVAL, PATH_PROBE_ID, PODMAN_LISTENER, PodmanBridge, REDIRECT_MARK, REDIRECT_PORT};
 
 use super::docker_dns::NAME;
 use super::{Table, Text};
@@ -23,6 +23,7 @@ pub fn container(bridges: &[PodmanBridge]) -> Table {
         .with("listener", PODMAN_LISTENER.ip())
         .with("port", REDIRECT_PORT)
         .with("mark", REDIRECT_MARK)
+        .with("probe_id", PATH_PROBE_ID)
         // A client repeats its query after five seconds.
         .with("timeout", 3 * HEARTBEAT_INTERVAL.as_secs() as u32);
     Table::new(Text::new(NAME), FindingCode::DnsRedirectBroken, rules)

@@ -3,10 +3,11 @@
 //! Podman tells a plugin nothing about a container's other networks, and may connect them after Trunkline's. The
 //! redirect must be in place before the container's first query, so it covers every bridge that Podman has defined.
 
+use std::fs::File;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use kernel::Netns;
+use kernel::{Netns, aardvark};
 use model::dns::PodmanBridge;
 use model::{Endpoint, EndpointId, NamespaceId, Runtime};
 use serde::Deserialize;
@@ -23,6 +24,8 @@ const MAX_BRIDGES: usize = 256;
 pub(super) struct OtherNetworks {
     /// The bridges that a container of root may be on, in the order in which to try them.
     pub(super) bridges: Vec<PodmanBridge>,
+    /// The container's full ID, if it may be on any of them.
+    pub(super) podman_id: String,
     pub(super) has_rootless_bridge: bool,
 }
 
@@ -57,14 +60,28 @@ impl DnsManager {
         // A user controls the files that define their networks, and the directory that holds their namespaces. Reading
         // those could block the daemon or the DNS server, so a rootless container gets no redirect.
         if endpoint.container.rootless {
-            return OtherNetworks { bridges: Vec::new(), has_rootless_bridge: has_foreign_link(cx, &netns, &endpoint) };
+            let has_rootless_bridge = has_foreign_link(cx, &netns, &endpoint);
+            return OtherNetworks { has_rootless_bridge, ..OtherNetworks::default() };
         }
 
         let definitions = podman_files::read_all(podman_files::NETWORK_CONFIG_DIR.as_ref()).unwrap_or_default();
         let mut bridges = parse_bridges(&definitions);
         // A bridge can be attached to the LAN itself. Its gateway is then the router, whose queries we must not take.
         bridges.retain(|bridge| !endpoint.addresses().any(|own| bridge.subnet.contains(&own.addr())));
-        OtherNetworks { bridges, has_rootless_bridge: false }
+        match endpoint.owner {
+            Some(owner) if !bridges.is_empty() => {
+                OtherNetworks { bridges, podman_id: owner.container, has_rootless_bridge: false }
+            }
+            _ => OtherNetworks::default(),
+        }
+    }
+
+    /// Returns the upstream servers that the user has chosen for the Podman container in the namespace with this
+    /// `inode`, or for its bridges.
+    pub(crate) fn chosen_podman_servers(&self, inode: u64) -> Option<Vec<IpAddr>> {
+        let container = self.redirects.lock().podman_id(inode)?;
+        let directory = File::open(aardvark::RUN_DIRECTORY).ok()?;
+        aardvark::chosen_servers(directory, &container)
     }
 
     /// Updates the redirects in a sandbox whose interfaces have changed, because it may have joined a new bridge.

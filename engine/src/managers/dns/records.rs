@@ -85,7 +85,7 @@ impl DnsManager {
         endpoint: &Endpoint,
         sources: Vec<IpAddr>,
     ) -> LocalDnsEndpoint {
-        let OtherNetworks { bridges, has_rootless_bridge } = self.other_networks(&endpoint.id);
+        let OtherNetworks { bridges, podman_id, has_rootless_bridge } = self.other_networks(&endpoint.id);
         LocalDnsEndpoint {
             sources,
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
@@ -94,6 +94,7 @@ impl DnsManager {
             redirect: self.redirect_of(registry, &endpoint.id).unwrap_or_default(),
             upstreams: self.upstreams.lock().get(&endpoint.id).cloned(),
             bridges,
+            podman_id,
             has_rootless_bridge,
         }
     }

@@ -42,6 +42,12 @@ pub(super) struct Redirects {
 }
 
 impl Redirects {
+    /// Returns the ID of the Podman container that has a redirect in the namespace with this `inode`.
+    pub(super) fn podman_id(&self, inode: u64) -> Option<String> {
+        let (id, _) = self.sandboxes.iter().find(|(_, sandbox)| sandbox.id.inode == inode)?;
+        Some(self.other_networks.get(id)?.podman_id.clone())
+    }
+
     /// Returns the address of the listener in the container of an endpoint.
     fn listen_address(&self, id: &EndpointId) -> SocketAddr {
         if self.other_networks.contains_key(id) {

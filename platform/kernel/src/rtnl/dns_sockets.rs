@@ -9,7 +9,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::sys::socket;
 
-/// Binds `listener` in the calling thread's namespace. If that is a container's, `directory` has its file.
+/// Binds `listener` in the calling thread's namespace. In a container, `directory` is passed on with the sockets.
 pub(super) fn open(listener: &DnsListener, directory: Option<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
     let udp = bind_udp(listener)?;
     // The default buffer holds about 250 queries.
@@ -18,12 +18,14 @@ pub(super) fn open(listener: &DnsListener, directory: Option<OwnedFd>) -> io::Re
     // size, one client could stop those of all others. This fails in a user namespace.
     let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(&udp, 4 << 20);
     let tcp = TcpListener::bind(listener.address)?;
-    let Some(directory) = directory else { return Ok(vec![udp.into(), tcp.into()]) };
+    if listener.sandbox.is_none() {
+        return Ok(vec![udp.into(), tcp.into()]);
+    }
 
     let outgoing = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?;
     outgoing.set_mark(REDIRECT_MARK)?;
     SockRef::from(&udp).set_mark(REDIRECT_MARK)?;
-    Ok(vec![udp.into(), tcp.into(), outgoing.into(), directory])
+    Ok([udp.into(), tcp.into(), outgoing.into()].into_iter().chain(directory).collect())
 }
 
 fn bind_udp(listener: &DnsListener) -> io::Result<UdpSocket> {

@@ -568,6 +568,9 @@ impl Kernel for Rtnl {
         }
 
         let directory = match netns.namespace() {
+            // The directory of Podman's namespaces would lead the DNS server to all files of the host, through `..`.
+            // Docker's does not, because only root may search the directory above it.
+            Some(_) if listener.is_in_podman() => crate::aardvark::open_detached().ok(),
             Some(sandbox) if listener.sandbox.is_some() => Some(crate::namespace::open_directory(&sandbox.path)?),
             _ => None,
         };

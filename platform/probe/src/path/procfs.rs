@@ -187,14 +187,14 @@ pub(crate) fn is_in(pid: u32, inode: u64) -> bool {
 /// Lists the ports that `docker-proxy` serves in the namespace with this inode, each with the container's address.
 pub(crate) fn docker_proxies(protocol: Protocol, inode: u64) -> Vec<(u16, SocketAddr)> {
     processes()
-        .filter(|pid| is_docker_proxy(*pid) && is_in(*pid, inode))
+        .filter(|pid| is_root_process(*pid, "docker-proxy") && is_in(*pid, inode))
         .filter_map(|pid| proxied_port(pid, protocol))
         .collect()
 }
 
 /// Checks a process's name and also its owner, because any user can give a process this name.
-fn is_docker_proxy(pid: u32) -> bool {
-    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"docker-proxy\n")
+pub(crate) fn is_root_process(pid: u32, program: &str) -> bool {
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim_ascii_end() == program.as_bytes())
         && rustix::fs::stat(format!("/proc/{pid}")).is_ok_and(|stat| stat.st_uid == 0)
 }
 

@@ -29,7 +29,10 @@ const SAMPLE_WAIT: Duration = Duration::from_millis(900);
 /// The size of an echo request's IP packet, in bytes.
 const ECHO_BYTES: u32 = 68;
 /// A query for the root zone's name servers. A DNS server would ignore an empty datagram.
-const DNS_QUERY: [u8; 17] = [0x74, 0x6c, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
+const DNS_QUERY: [u8; 17] = {
+    let [high, low] = model::dns::PATH_PROBE_ID.to_be_bytes();
+    [high, low, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1]
+};
 
 /// How much a probe sends.
 #[derive(Clone, Copy, PartialEq, Eq)]

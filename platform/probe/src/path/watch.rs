@@ -16,7 +16,7 @@ use crate::firewall::{self, Flow, Trace};
 use crate::path::decode::Decoder;
 use crate::path::filter::Select;
 use crate::path::tap::Tap;
-use crate::path::{links, procfs};
+use crate::path::{links, procfs, sockets};
 
 /// The time after which a watch ends by itself, for example because the host that started it has died.
 const LIFETIME: Duration = Duration::from_secs(45);
@@ -191,6 +191,7 @@ impl Subject {
             translations: report.translations.into_iter().map(|block| self.block(block)).collect(),
             gaps: report.gaps,
             listeners: procfs::listeners(self.protocol),
+            reserved_ports: if is_published { sockets::reserved_by_podman(self.protocol) } else { Vec::new() },
             proxies: if is_published { procfs::docker_proxies(self.protocol, namespace.inode()) } else { Vec::new() },
             drops,
             conntrack_full: procfs::is_conntrack_full(),

@@ -4,11 +4,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{DnsServer, Host, Podman, Switch, TestDaemon, until, until_eq};
+use testkit::{DhcpServer, DnsServer, Host, Output, Podman, Switch, TestDaemon, until, until_eq};
 
-use super::fixture::{Behavior, Upstream};
+use super::fixture::{Behavior, REFUSED, Upstream};
 use super::parse_answer;
-use crate::fixtures::{advice, bin_dir};
+use crate::fixtures::{advice, bin_dir, host};
 
 const LAN: &str = "-o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 --ip-range 192.168.1.128/25 lan";
 
@@ -20,10 +20,10 @@ struct Fixture<'h> {
 }
 
 impl<'h> Fixture<'h> {
-    /// Creates the network `lan`, and the dual-stack bridge `back` with a container called `db` at 10.89.0.2.
-    fn start(daemon: TestDaemon<'h>, podman: Podman<'h>) -> Self {
+    /// Creates the network `lan` from `flags`, and the dual-stack bridge `back` with a container `db` at 10.89.0.2.
+    fn start(daemon: TestDaemon<'h>, podman: Podman<'h>, flags: &str) -> Self {
         let server = Some(DnsServer::start(&daemon, &[]).unwrap());
-        daemon.ok(format!("network create {LAN}").split(' ')).unwrap();
+        daemon.ok(format!("network create {flags}").split(' ')).unwrap();
         let fixture = Self { daemon, podman, server };
         fixture.ok("network create -d trunkline-macvlan -o network=lan lan");
         fixture.ok("network create --subnet 10.89.0.0/24 --subnet fd00:89::/64 back");
@@ -41,9 +41,23 @@ impl<'h> Fixture<'h> {
 
     /// Asks `server` from the network namespace of `container`. Returns the record data, or else the response code.
     fn dig(&self, container: &str, server: &str, question: &str) -> String {
+        parse_answer(&self.run_dig(container, server, question))
+    }
+
+    fn run_dig(&self, container: &str, server: &str, question: &str) -> Output {
         let pid = self.ok(&format!("inspect -f {{{{.State.Pid}}}} {container}"));
         let line = format!("--net --target {pid} dig +tries=1 +time=3 @{server} {question}");
-        parse_answer(&self.daemon.host().output("nsenter", line.split(' ')).unwrap())
+        self.daemon.host().output("nsenter", line.split(' ')).unwrap()
+    }
+
+    /// Returns the output of a `trunkline` command without its line breaks.
+    fn output(&self, command: &str) -> String {
+        host::unwrapped(&self.daemon.cli(command.split(' ')).unwrap().stdout)
+    }
+
+    fn signal_aardvark(&self, signal: &str) {
+        let script = format!("kill {signal} $(cat /run/containers/networks/aardvark-dns/aardvark.pid)");
+        self.daemon.host().run("sh", ["-c", &script]).unwrap();
     }
 
     /// Asserts that each of the container's DNS `servers` gives the expected answers.
@@ -70,7 +84,7 @@ fn lan() -> (Switch, Host, Host, Upstream) {
 fn start_as_root(host: &Host) -> Fixture<'_> {
     let daemon = TestDaemon::start(host).unwrap();
     let podman = Podman::start(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
-    let fixture = Fixture::start(daemon, podman);
+    let fixture = Fixture::start(daemon, podman, LAN);
     fixture.run("web", "--network lan:ip=192.168.1.20");
     fixture.run("wiki-db", "--network lan:ip=192.168.1.21,alias=db");
     until_eq("web.local", &"192.168.1.20", || fixture.dig("wiki-db", "169.254.53.53", "web.local"));
@@ -130,6 +144,141 @@ fn every_server_knows_the_names_of_both_networks() {
     assert!(report.success() && !report.stdout.contains("[dns_"), "{report}");
 }
 
+/// Asserts that `app` gets no response for the names that the database on its bridge may have.
+fn assert_no_response(fixture: &Fixture<'_>) {
+    // `dig` exits with this code if no server responds.
+    const NO_REPLY: Option<i32> = Some(9);
+    for (server, name) in [("169.254.53.53", "db"), ("10.89.0.1", "db.dns.podman"), ("10.89.0.1", "+time=5 db.local")] {
+        let output = fixture.run_dig("app", server, name);
+        assert_eq!(output.code(), NO_REPLY, "{output}");
+    }
+}
+
+#[test]
+fn silence_of_aardvark_dns_is_no_answer_and_is_diagnosed() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    fixture.run("app", "--network lan --network back");
+
+    fixture.signal_aardvark("-STOP");
+    assert_no_response(&fixture);
+    assert_eq!(fixture.dig("web", "169.254.53.53", "db"), "192.168.1.21", "web is not on the bridge");
+    fixture.signal_aardvark("-CONT");
+    assert_eq!(fixture.dig("app", "169.254.53.53", "db"), "10.89.0.2");
+
+    let chain = "chain in { type filter hook input priority 0; iifname podman* udp dport 53 drop; }";
+    host.run("nft", [format!("table inet fw {{ {chain}; }}")]).unwrap();
+    assert_no_response(&fixture);
+    for destination in ["db:80", "web:80", "www.example.test"] {
+        let explained = fixture.output(&format!("explain app {destination}"));
+        assert!(explained.contains("[firewall_drop]"), "{explained}");
+    }
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(host::unwrapped(&report.stdout).contains("inet fw"), "{report}");
+    host.run("nft", ["delete table inet fw"]).unwrap();
+
+    fixture.signal_aardvark("-KILL");
+    assert_no_response(&fixture);
+    let report = advice::finished_check(&fixture.daemon, "");
+    fixture.ok(&advice::arguments(&report.stdout, "podman network reload"));
+    until_eq("db after the reload", &"10.89.0.2", || fixture.dig("app", "169.254.53.53", "db"));
+}
+
+#[test]
+fn chosen_server_is_the_only_upstream_server() {
+    let (switch, host, router, of_host) = lan();
+    let [leased, chosen] = [3, 2].map(|number| {
+        router.add_address("eth0", &format!("192.168.1.{number}/24")).unwrap();
+        Upstream::start(&router, &format!("192.168.1.{number}"), number, Behavior::Normal)
+    });
+    let dhcp = Host::joined("dhcp", &switch, "192.168.1.4/24").unwrap();
+    let flags = [
+        "--dhcp-range=192.168.1.100,192.168.1.110",
+        "--dhcp-option=option:dns-server,192.168.1.3",
+        "--dhcp-option=option:domain-search,home.test",
+        "--no-ping",
+    ];
+    let _dhcp = DhcpServer::home_router(&dhcp, &flags).unwrap();
+    let daemon = TestDaemon::start(&host).unwrap();
+    let podman = Podman::start(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
+    let fixture = Fixture::start(daemon, podman, "-o parent=eth0 -o mdns=true -o dhcp=true lan");
+    fixture.ok("network create --internal inner");
+    let servers = ["169.254.53.53"];
+
+    // Without a choice, the lease's domain belongs to the lease's server, which the host does not use.
+    fixture.run("plain", "--network lan --network back");
+    fixture.assert_answers("plain", &servers, &[("nas.home.test", "203.0.113.3"), ("www.example.test", "203.0.113.1")]);
+    assert!(fixture.dig("plain", servers[0], "-x 10.89.0.2").contains("db."));
+
+    fixture.run("app", "--network lan --network back --dns 192.168.1.2");
+    fixture.run("confined", "--network lan --network inner --dns 192.168.1.2");
+    fixture.ok("network update --dns-add 192.168.1.2 back");
+    let containers = ["plain", "app", "confined"];
+    for container in containers {
+        let answers = [("nas.home.test", "203.0.113.2"), ("www.example.test", "203.0.113.2")];
+        fixture.assert_answers(container, &servers, &answers);
+    }
+
+    for behavior in [REFUSED, Behavior::Silent] {
+        chosen.set(behavior);
+        for container in containers {
+            fixture.run_dig(container, servers[0], "private.wild.test");
+        }
+    }
+    assert_eq!([of_host.queries("private"), leased.queries("private")], [0, 0]);
+    let explained = fixture.output("explain app www.example.test");
+    assert!(explained.contains("192.168.1.2"), "{explained}");
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(host::unwrapped(&report.stdout).contains("DNS server 192.168.1.2"), "{report}");
+}
+
+#[test]
+fn server_that_replaces_trunklines_is_reported() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    let refusal =
+        fixture.podman.podman("network create -d trunkline-macvlan --dns 192.168.1.1 new".split(' ')).unwrap();
+    assert!(refusal.stderr.contains("TRUNKLINE_DNS_SERVER=192.168.1.1"), "{refusal}");
+
+    fixture.ok("network update --dns-add 192.168.1.1 lan");
+    let start = fixture.podman.podman("run -d --name app --network lan busybox sleep 100000".split(' ')).unwrap();
+    assert!(start.stderr.contains("--dns-drop"), "{start}");
+    let explained = fixture.output("explain app web");
+    assert!(explained.contains("web does not resolve in app"), "{explained}");
+
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(report.stdout.contains("[dns_servers_disagree]"), "{report}");
+    fixture.ok(&advice::arguments(&report.stdout, "--dns-drop"));
+    fixture.ok("restart -t 0 app");
+    let explained = fixture.output("explain app web");
+    assert!(explained.starts_with("Reachable"), "{explained}");
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(!report.stdout.contains("[dns_"), "{report}");
+}
+
+#[test]
+fn no_directory_of_the_dns_server_leads_to_the_files_of_the_host() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    fixture.run("app", "--network lan --network back");
+    assert_eq!(fixture.dig("app", "10.89.0.1", "web"), "192.168.1.20");
+
+    let pid = fixture.server.as_ref().unwrap().pid().unwrap();
+    for descriptor in fs::read_dir(format!("/proc/{pid}/fd")).unwrap() {
+        let path = descriptor.unwrap().path();
+        assert!(!path.join("../../../../etc/passwd").exists(), "{:?}", fs::read_link(path));
+    }
+
+    // The server's sockets would keep the namespaces alive, so it must close them even without the daemon.
+    let sockets = || fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+    let before = sockets();
+    let namespace = fixture.ok("inspect -f {{.NetworkSettings.SandboxKey}} app");
+    let mut daemon = fixture.daemon;
+    daemon.kill9().unwrap();
+    host.run("sh", ["-ec", "umount --lazy $0; rm $0", &namespace]).unwrap();
+    until!(sockets() + 3 <= before);
+}
+
 #[test]
 fn bridge_names_survive_the_dns_server_and_nothing_is_left_behind() {
     let (_switch, host, _router, _upstream) = lan();
@@ -165,7 +314,7 @@ fn rootless_container_is_sent_to_its_bridge_and_reported() {
     let daemon = TestDaemon::start_with(&host, &["--config", config.path().to_str().unwrap()]).unwrap();
     fs::set_permissions(daemon.run_dir().parent().unwrap(), Permissions::from_mode(0o711)).unwrap();
     let podman = Podman::start_rootless(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
-    let fixture = Fixture::start(daemon, podman);
+    let fixture = Fixture::start(daemon, podman, LAN);
 
     // Unlike NXDOMAIN, a refusal makes the resolver ask aardvark-dns.
     fixture.run("app", "--network lan --network back");

@@ -70,11 +70,14 @@ fn podman_page_works() {
         let name = format!("docker.io/{image}");
         host.machine.import_image_into("podman", &name, &["/usr/bin/getent"], &recipes::serve(port, image)).unwrap();
     }
+    // The page tells its reader to install this package.
+    host.ok("for package in /var/cache/lab/podman-compose/*.deb; do dpkg -x $package /; done");
     run_page("docs/guides/podman.md", &[&host, &laptop]);
 
     for url in ["jellyfin.local", "movies.local"] {
         assert_serves(&laptop, url, "jellyfin/jellyfin");
     }
+    assert_serves(&laptop, "gallery.local", "library/nginx");
     for url in ["blog.local", "wiki.local", "192.168.1.211", "shop.local"] {
         assert_serves(&laptop, url, "library/wordpress");
     }

@@ -4,6 +4,7 @@ use testkit::{DnsServer, until};
 
 use crate::fixtures::advice;
 use crate::fixtures::docker::{DockerHost, lan};
+use crate::fixtures::dual_stack::DualStackLan;
 
 const OVERLAY: &str = "network create -d trunkline-overlay --ipam-driver trunkline --subnet 10.9.0.0/24 app";
 
@@ -89,4 +90,23 @@ fn runtime_explains_a_closed_port_or_a_missing_name() {
     node.docker("kill db");
     expect(&node, "host 127.0.0.1:8080", &["db is stopped", "db publishes port 8080"]);
     repair(&node, "web db:80");
+}
+
+#[test]
+fn advice_about_an_unknown_name_can_be_followed() {
+    let lan = DualStackLan::new();
+    let node = DockerHost::start(&lan.host);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+    let create = "network create -d trunkline-macvlan --ipam-driver trunkline -o parent=eth0 --subnet 192.168.1.0/24";
+    node.docker(&format!("{create} --ip-range 192.168.1.200/29 one"));
+    node.docker(&format!("{create} --ip-range 192.168.1.208/29 two"));
+    node.start_container("--net one", "app");
+    node.docker("run -d --net two --name db busybox httpd -f");
+
+    expect(&node, "app database:80", &["Check the spelling", "`docker ps`"]);
+    // Docker refuses to give a container a second interface in one subnet.
+    expect(&node, "app db:80", &["Move app from network one to network two"]);
+    node.docker("network disconnect one app");
+    node.docker("network connect two app");
+    expect(&node, "app db:80", &["Reachable:"]);
 }

@@ -204,3 +204,32 @@ fn url_that_a_firewall_reload_has_cut_off_is_reported() {
     server.podman(&advice::arguments(&report, "podman network reload"));
     until!(advice::findings(&server.daemon).is_empty());
 }
+
+#[test]
+fn port_that_podman_only_reserves_leads_to_the_address_of_the_container() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, false);
+    server.serve("films", "--network lan:ip=192.168.1.230 -p 8080:8123");
+
+    server.await_output("explain http://192.168.1.10:8080", "Open http://films.local:8080");
+    let explained = server.output("explain host host:8080");
+    assert!(explained.starts_with("Unreachable"), "{explained}");
+    assert!(explained.contains("192.168.1.230:8080"), "{explained}");
+    server.await_output("explain http://films.local:8080", "Reachable");
+}
+
+#[test]
+fn name_is_unreachable_on_a_network_without_dns() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, false);
+    server.shell("trunkline network update -o mdns=false -o dns=false lan");
+    for name in ["app", "db"] {
+        server.serve(name, "--network lan");
+    }
+
+    let explained = server.await_output("explain app db:8123", "is reachable");
+    assert!(explained.starts_with("Unreachable: db does not resolve in app"), "{explained}");
+    server.shell(explained.split_once("Run: ").unwrap().1);
+    server.podman("restart app");
+    server.await_output("explain app db:8123", "Reachable");
+}

@@ -127,7 +127,7 @@ fn network_options_page_is_current() {
         "You set options when you create a network; `trunkline network update` changes most of them. The same \
          driver options work with \
          `trunkline network create`, `docker network create`, `podman network create` and Compose's `driver_opts`. \
-         Only `podman compose` [drops `driver_opts`](../guides/podman.md#compose).",
+         Only Docker Compose under Podman [cannot pass them](../guides/podman.md#compose).",
     );
     page.paragraph(
         "In the API and in a CNI configuration, put them in the `options` object with string values, as in \

@@ -116,15 +116,19 @@ fn open(app: &App, known: &Namespaces, space: &Space) -> io::Result<Namespace> {
     }
 }
 
-/// Adds a container's `--dns` servers, which Docker before version 26 does not list in its resolv.conf.
+/// Adds a container's `--dns` servers, which Podman and Docker before version 26 do not list in its resolv.conf.
 pub(crate) fn add_own_forwarders(app: &App, namespace: &Namespace, config: &mut ResolverConfig) {
-    let Some(sandbox) = namespace.path().and_then(|path| path.file_name()?.to_str()) else { return };
-    let Some(container) = app.engine.docker_container(sandbox) else { return };
-    if config.forwarders.is_empty() {
-        let servers = container.dns_servers.iter().filter_map(|server| server.parse().ok());
-        config.forwarders = servers.map(|server| (server, false)).collect();
-        config.has_own_forwarders = !config.forwarders.is_empty();
+    if !config.forwarders.is_empty() {
+        return;
     }
+
+    let sandbox = namespace.path().and_then(|path| path.file_name()?.to_str());
+    let servers = match sandbox.and_then(|sandbox| app.engine.docker_container(sandbox)) {
+        Some(container) => container.dns_servers.iter().filter_map(|server| server.parse().ok()).collect(),
+        None => app.engine.chosen_podman_servers(namespace.inode()),
+    };
+    config.forwarders = servers.into_iter().map(|server| (server, false)).collect();
+    config.has_own_forwarders = !config.forwarders.is_empty();
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests that all DNS servers of a Podman container know the names on its bridges.
+//! Tests that all DNS servers of a Podman container know the names on its networks.
 //!
 //! Podman lists the servers of a container's networks in random order. If they disagree, the container loses some of
 //! its names after some of its starts.
@@ -28,7 +28,18 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     };
     let mut servers = container.resolver().servers;
     servers.truncate(MAX_SERVERS);
-    let is_from_this_network = |server: &IpAddr| container.endpoint.resolver.servers.contains(server);
+
+    let mut added = cx.diagnosis().servers_added_in_podman(&container.network.name);
+    added.retain(|(_, server)| servers.contains(server) && !container.is_forwarder(*server));
+    if container.network.settings.dns
+        && let Some((network, server)) = added.first()
+    {
+        return report(&container, model::dns::replaced_server_warning(network, *server));
+    }
+
+    let added_by = |server: IpAddr| added.iter().find(|(_, other)| *other == server).map(|(network, _)| network);
+    let is_from_this_network =
+        |server: &IpAddr| container.endpoint.resolver.servers.contains(server) || added_by(*server).is_some();
     let (own, others): (Vec<IpAddr>, Vec<IpAddr>) = servers.into_iter().partition(is_from_this_network);
 
     // Podman gives each container its short ID as a name on every bridge.
@@ -48,7 +59,13 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     if container.has_stopped() {
         return Outcome::NotApplicable;
     }
-    let message = describe(&container, server);
+    match added_by(server) {
+        Some(network) => report(&container, model::dns::replaced_server_warning(network, server)),
+        None => report(&container, describe(&container, server)),
+    }
+}
+
+fn report(container: &Container<'_>, message: String) -> Outcome {
     Outcome::Confirmed(
         Finding::new(FindingCode::DnsServersDisagree, Subject::Endpoint, &container.endpoint.name, message).into(),
     )

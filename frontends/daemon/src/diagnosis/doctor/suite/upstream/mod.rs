@@ -101,7 +101,7 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
 
     // Ask the upstream servers first. A query through Trunkline's server would make it report one that no container
     // needs, and would wait for seconds.
-    let is_forwarded = container.is_forwarder(first);
+    let is_forwarded = container.is_forwarder(first) || resolver.has_own_forwarders;
     let upstream = match find_upstream(container, resolver, if is_forwarded { None } else { Some(&servers) }) {
         Ok(upstream) => upstream,
         Err(silent) => return silence::of_host(&silent),
