@@ -65,8 +65,8 @@ pub fn asks_for_address_on(query: &Query, bridges: &[PodmanBridge]) -> bool {
 
 /// Builds the query that asks aardvark-dns for the container that `query` could mean.
 ///
-/// If no container can have such a name, it asks for [`NO_CONTAINER`], because the response still shows which bridge
-/// the client is on.
+/// If no container can have such a name, it asks for a placeholder, because the response still shows which bridge the
+/// client is on.
 pub fn bridge_query(query: &Query) -> Option<Vec<u8>> {
     let in_domain = |name: &str| dns_name(&format!("{name}.{}", Resolver::PODMAN_DOMAIN));
     let name = query.name().map(container_name).and_then(in_domain).or_else(|| in_domain(NO_CONTAINER))?;

@@ -160,7 +160,7 @@ impl<'a> Search<'a, '_> {
             }
             // The name may mean a container on the bridge, and not one of those in the records.
             Some(Resolution::SilentOnBridge(server, step)) => {
-                return Ok(Destination::Missing(unreachable_server(cx, source, server, step)));
+                return Ok(Destination::Missing(unreachable_aardvark(cx, source, server, step)));
             }
             Some(Resolution::Failed(step) | Resolution::Silent(_, step) | Resolution::SilentForHost(.., step)) => {
                 let mut destination = self.recorded(named, &[])?;
@@ -216,9 +216,8 @@ impl<'a> Search<'a, '_> {
                 Some(stopped) => vec![stopped.note(step.summary)],
                 None => vec![step],
             },
-            Resolution::Silent(server, step) | Resolution::SilentOnBridge(server, step) => {
-                unreachable_server(cx, source, server, step)
-            }
+            Resolution::Silent(server, step) => unreachable_server(cx, source, server, step),
+            Resolution::SilentOnBridge(server, step) => unreachable_aardvark(cx, source, server, step),
             Resolution::SilentForHost(host, server, step) => {
                 unreachable_server(cx, &cx.inventory.host(&host), server, step)
             }
@@ -364,6 +363,13 @@ fn unreachable_server<'a>(cx: &'a RequestContext<'a>, source: &PathEnd<'a>, serv
     let summary = format!("The lookup needs a query from {} to DNS server {server}", source.name);
     steps.insert(0, Step::ok(StepKind::Dns, step.place, summary));
     steps
+}
+
+/// Works like [`unreachable_server`], for aardvark-dns. The advice for a socket does not apply, because any other
+/// socket on that port of the host, such as that of systemd-resolved, is not the server that the container needs.
+fn unreachable_aardvark<'a>(cx: &'a RequestContext<'a>, source: &PathEnd<'a>, server: IpAddr, step: Step) -> Vec<Step> {
+    let steps = unreachable_server(cx, source, server, step.clone());
+    if steps.last().is_some_and(|last| last.kind == StepKind::Socket) { vec![step] } else { steps }
 }
 
 /// Returns the address under which `peer` would contact a container or host.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dns_core::{Outcome, Overrides, Query, Reply, address_response, outcome, podman};
 use model::dns::{DnsListener, PodmanBridge};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::config::PORT;
 use crate::exchange::{self, Target};
@@ -26,6 +26,9 @@ use crate::upstream::HostResolver;
 /// How long aardvark-dns may take to say whether a name is its own. By then, the client has repeated its query.
 const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long netavark gets to finish rewriting the configuration of aardvark-dns, which takes microseconds.
+const REWRITE_TIME: Duration = Duration::from_millis(50);
+
 /// The server's side of one Podman container.
 pub(crate) struct Container {
     pub(crate) sandbox: Arc<Sandbox>,
@@ -34,6 +37,8 @@ pub(crate) struct Container {
     /// The state of the servers as seen from this container, which has its own routes and firewall.
     health: Arc<Health>,
     reserved: Mutex<podman::ReservedNames>,
+    /// The latest result of [`Self::chosen_servers`].
+    chosen: Mutex<Option<Vec<IpAddr>>>,
 }
 
 /// One query, and where it came from.
@@ -101,6 +106,7 @@ impl Container {
             relay: Arc::clone(relay),
             health: Arc::default(),
             reserved: Mutex::default(),
+            chosen: Mutex::new(Some(Vec::new())),
         }
     }
 
@@ -128,7 +134,7 @@ impl Container {
         }
 
         let response = match bridge {
-            Some(bridge) => self.respond_beyond(bridge, request),
+            Some(bridge) => self.respond_beyond(bridge, request).await,
             None => service.respond(query, listener, *from),
         };
         mdns::lookup::extend(service, query, listener, *from, response).wait().await
@@ -158,7 +164,7 @@ impl Container {
     /// Responds to a query for a name that no container on `bridge` has.
     ///
     /// If the user has chosen upstream servers for the container or its bridges, no other server gets the query.
-    fn respond_beyond(&self, bridge: PodmanBridge, request: &Request) -> Response {
+    async fn respond_beyond(&self, bridge: PodmanBridge, request: &Request) -> Response {
         let Request { service, query, listener, from, .. } = request;
         let is_restricted = request.is_restricted();
         // aardvark-dns forwards nothing for an internal bridge, and knows nothing of network policies.
@@ -181,8 +187,7 @@ impl Container {
             Reply::Drop => return Response::Ready(None),
         };
 
-        let directory = self.sandbox.directory.as_ref();
-        let plan = match directory.and_then(|it| kernel::aardvark::chosen_servers(it, &request.podman_id)) {
+        let plan = match self.chosen_servers(&request.podman_id).await {
             Some(servers) if servers.is_empty() => return service.respond(query, listener, *from),
             // aardvark-dns respects the user's choice, even if this server could not find out what it is.
             _ if may_use_aardvark => self.through_aardvark(bridge, query),
@@ -190,6 +195,23 @@ impl Container {
             None => return service.respond(query, listener, *from),
         };
         self.forward(request, plan, overrides)
+    }
+
+    /// Returns the upstream servers that the user has chosen, or `None` if that is unknown.
+    ///
+    /// Whenever any container leaves a bridge, netavark empties its file and writes it again. A change therefore counts
+    /// only if it lasts.
+    async fn chosen_servers(&self, podman_id: &str) -> Option<Vec<IpAddr>> {
+        let directory = self.sandbox.directory.as_ref()?;
+        let servers = kernel::aardvark::chosen_servers(directory, podman_id);
+        if servers == *self.chosen.lock() {
+            return servers;
+        }
+
+        sleep(REWRITE_TIME).await;
+        let servers = kernel::aardvark::chosen_servers(directory, podman_id);
+        self.chosen.lock().clone_from(&servers);
+        servers
     }
 
     fn through_aardvark(&self, bridge: PodmanBridge, query: &Query) -> Plan {

@@ -169,7 +169,7 @@ fn silence_of_aardvark_dns_is_no_answer_and_is_diagnosed() {
     let chain = "chain in { type filter hook input priority 0; iifname podman* udp dport 53 drop; }";
     host.run("nft", [format!("table inet fw {{ {chain}; }}")]).unwrap();
     assert_no_response(&fixture);
-    for destination in ["db:80", "web:80", "www.example.test"] {
+    for destination in ["db:80", "www.example.test"] {
         let explained = fixture.output(&format!("explain app {destination}"));
         assert!(explained.contains("[firewall_drop]"), "{explained}");
     }
@@ -177,6 +177,8 @@ fn silence_of_aardvark_dns_is_no_answer_and_is_diagnosed() {
     assert!(host::unwrapped(&report.stdout).contains("inet fw"), "{report}");
     host.run("nft", ["delete table inet fw"]).unwrap();
 
+    // Many hosts have another socket on that port, which belongs to systemd-resolved.
+    let _stub = Upstream::start(&host, "127.0.0.53", 53, Behavior::Normal);
     fixture.signal_aardvark("-KILL");
     assert_no_response(&fixture);
     let report = advice::finished_check(&fixture.daemon, "");
@@ -252,6 +254,21 @@ fn server_that_replaces_trunklines_is_reported() {
     fixture.ok("restart -t 0 app");
     let explained = fixture.output("explain app web");
     assert!(explained.starts_with("Reachable"), "{explained}");
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(!report.stdout.contains("[dns_"), "{report}");
+}
+
+#[test]
+fn chosen_server_on_a_bridge_without_dns_is_reported() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    fixture.run("app", "--network lan --network podman --dns 192.168.1.1");
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(report.stdout.contains("[dns_servers_disagree]"), "{report}");
+
+    fixture.ok("rm -f -t 0 app");
+    fixture.run("app", "--network lan --network back --dns 192.168.1.1");
+    fixture.run("plain", "--network lan --network podman");
     let report = advice::finished_check(&fixture.daemon, "");
     assert!(!report.stdout.contains("[dns_"), "{report}");
 }

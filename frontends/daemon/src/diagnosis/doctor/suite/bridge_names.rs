@@ -7,12 +7,14 @@ use std::net::IpAddr;
 
 use engine::Outcome;
 use explain::Family;
+use explain::observation::Route;
 use model::view::Finding;
 use model::{FindingCode, Resolver, Runtime, Subject};
 
 use super::Test;
 use crate::diagnosis::doctor::container::Container;
 use crate::diagnosis::doctor::context::RunContext;
+use crate::diagnosis::doctor::sender::Sender;
 
 /// The number of servers that the C library uses (resolv.conf(5)).
 const MAX_SERVERS: usize = 3;
@@ -48,8 +50,11 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     let sender = container.sender();
     let knows_name =
         |server: IpAddr| sender.resolves(server, &name, Family::Ipv4) || sender.resolves(server, &name, Family::Ipv6);
-    if own.is_empty() || !others.iter().any(|server| knows_name(*server)) {
+    if own.is_empty() {
         return Outcome::NotApplicable;
+    }
+    if !others.iter().any(|server| knows_name(*server)) {
+        return check_foreign_server(&container, &others);
     }
 
     // A second attempt rules out a lost packet.
@@ -63,6 +68,29 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         Some(network) => report(&container, model::dns::replaced_server_warning(network, server)),
         None => report(&container, describe(&container, server)),
     }
+}
+
+/// Reports one of the servers `others` if the container has it from neither Trunkline nor the host. Podman lists the
+/// servers of `--dns` beside Trunkline's if the container is also on a bridge without DNS, such as the default one.
+fn check_foreign_server(container: &Container<'_>, others: &[IpAddr]) -> Outcome {
+    let Container { cx, network, endpoint, .. } = *container;
+    let siblings = || cx.local_endpoints().filter(|other| other.namespace == endpoint.namespace);
+    let is_foreign = |server: &&IpAddr| {
+        let is_on_bridge = Sender::Host.route(**server) == Some(Route::Local);
+        !is_on_bridge && !siblings().any(|sibling| sibling.resolver.servers.contains(server))
+    };
+    let Some(server) = others.iter().find(is_foreign) else { return Outcome::NotApplicable };
+    if !network.settings.dns || endpoint.container.rootless {
+        return Outcome::NotApplicable;
+    }
+
+    let message = format!(
+        "the container has the DNS server {server} beside Trunkline's, so it either lacks the names on network {} or \
+         bypasses that server; hint: if you passed it with --dns, replace the container's bridge with one that has \
+         DNS, as `podman network create` makes it",
+        network.name
+    );
+    report(container, message)
 }
 
 fn report(container: &Container<'_>, message: String) -> Outcome {
