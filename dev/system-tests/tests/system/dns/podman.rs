@@ -262,13 +262,16 @@ fn server_that_replaces_trunklines_is_reported() {
 fn chosen_server_on_a_bridge_without_dns_is_reported() {
     let (_switch, host, _router, _upstream) = lan();
     let fixture = start_as_root(&host);
-    fixture.run("app", "--network lan --network podman --dns 192.168.1.1");
-    let report = advice::finished_check(&fixture.daemon, "");
-    assert!(report.stdout.contains("[dns_servers_disagree]"), "{report}");
+    for flags in ["", "--network back", "--dns 192.168.1.2 --dns 192.168.1.3"] {
+        fixture.run("app", format!("--network lan --network podman --dns 192.168.1.1 {flags}").trim_end());
+        let report = advice::finished_check(&fixture.daemon, "");
+        assert!(report.stdout.contains("[dns_servers_disagree]"), "{flags}: {report}");
+        fixture.ok("rm -f -t 0 app");
+    }
 
-    fixture.ok("rm -f -t 0 app");
     fixture.run("app", "--network lan --network back --dns 192.168.1.1");
     fixture.run("plain", "--network lan --network podman");
+    fixture.run("mixed", "--network lan --network podman --network back");
     let report = advice::finished_check(&fixture.daemon, "");
     assert!(!report.stdout.contains("[dns_"), "{report}");
 }

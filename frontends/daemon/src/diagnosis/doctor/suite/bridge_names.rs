@@ -29,6 +29,7 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         return Outcome::NotApplicable;
     };
     let mut servers = container.resolver().servers;
+    let foreign = foreign_server(&container, &servers);
     servers.truncate(MAX_SERVERS);
 
     let mut added = cx.diagnosis().servers_added_in_podman(&container.network.name);
@@ -37,6 +38,10 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         && let Some((network, server)) = added.first()
     {
         return report(&container, model::dns::replaced_server_warning(network, *server));
+    }
+
+    if let Some(server) = foreign {
+        return report(&container, describe_foreign(&container, server));
     }
 
     let added_by = |server: IpAddr| added.iter().find(|(_, other)| *other == server).map(|(network, _)| network);
@@ -50,11 +55,8 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     let sender = container.sender();
     let knows_name =
         |server: IpAddr| sender.resolves(server, &name, Family::Ipv4) || sender.resolves(server, &name, Family::Ipv6);
-    if own.is_empty() {
+    if own.is_empty() || !others.iter().any(|server| knows_name(*server)) {
         return Outcome::NotApplicable;
-    }
-    if !others.iter().any(|server| knows_name(*server)) {
-        return check_foreign_server(&container, &others);
     }
 
     // A second attempt rules out a lost packet.
@@ -70,27 +72,29 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     }
 }
 
-/// Reports one of the servers `others` if the container has it from neither Trunkline nor the host. Podman lists the
-/// servers of `--dns` beside Trunkline's if the container is also on a bridge without DNS, such as the default one.
-fn check_foreign_server(container: &Container<'_>, others: &[IpAddr]) -> Outcome {
+/// Returns a server in `servers` that stands beside Trunkline's, and comes from neither Trunkline nor the host. Podman
+/// lists the servers of `--dns` in this way if the container is also on a bridge without DNS, such as the default one.
+fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAddr> {
     let Container { cx, network, endpoint, .. } = *container;
-    let siblings = || cx.local_endpoints().filter(|other| other.namespace == endpoint.namespace);
-    let is_foreign = |server: &&IpAddr| {
-        let is_on_bridge = Sender::Host.route(**server) == Some(Route::Local);
-        !is_on_bridge && !siblings().any(|sibling| sibling.resolver.servers.contains(server))
-    };
-    let Some(server) = others.iter().find(is_foreign) else { return Outcome::NotApplicable };
-    if !network.settings.dns || endpoint.container.rootless {
-        return Outcome::NotApplicable;
+    let has_own_server = servers.iter().any(|server| endpoint.resolver.servers.contains(server));
+    if !has_own_server || !network.settings.dns || endpoint.container.rootless {
+        return None;
     }
 
-    let message = format!(
+    let siblings = || cx.local_endpoints().filter(|other| other.namespace == endpoint.namespace);
+    servers.iter().copied().find(|server| {
+        let is_from_trunkline = siblings().any(|sibling| sibling.resolver.servers.contains(server));
+        !is_from_trunkline && Sender::Host.route(*server) != Some(Route::Local)
+    })
+}
+
+fn describe_foreign(container: &Container<'_>, server: IpAddr) -> String {
+    format!(
         "the container has the DNS server {server} beside Trunkline's, so it either lacks the names on network {} or \
-         bypasses that server; hint: if you passed it with --dns, replace the container's bridge with one that has \
-         DNS, as `podman network create` makes it",
-        network.name
-    );
-    report(container, message)
+         bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
+         `podman network create` makes them",
+        container.network.name
+    )
 }
 
 fn report(container: &Container<'_>, message: String) -> Outcome {
