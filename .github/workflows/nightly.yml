@@ -20,6 +20,34 @@ jobs:
       cache: test
       timeout-minutes: 360
 
+  # The README's two commands, as a reader with the newest programs runs them in a container. Debian sid with uutils
+  # stands in for the next Ubuntu. The container has only the flag that the guide names, and --init to reap orphans.
+  newest-system:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: debian:sid
+      options: --privileged --init --volume /lib/modules:/runner/lib/modules:ro
+    steps:
+      - name: Prepare the container
+        run: |
+          apt-get update --error-on=any
+          apt-get install -y --no-install-recommends build-essential ca-certificates git kmod rust-coreutils rustup
+          for program in /usr/lib/cargo/bin/coreutils/*; do
+            if [ -e "/usr/bin/${program##*/}" ]; then ln -sf "$program" /usr/bin/; fi
+          done
+          rustup default stable
+          # These two settings belong to the runner's kernel, as in xtask.yml.
+          restriction=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
+          if [ -e "$restriction" ]; then echo 0 >"$restriction"; fi
+          modprobe --dirname /runner br_netfilter
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: cargo xtask demo --strict
+      - run: cargo xtask test
+
   fuzz:
     uses: ./.github/workflows/xtask.yml
     with:

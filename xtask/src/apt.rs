@@ -38,7 +38,18 @@ pub(crate) fn install_file(package: &Path) -> Result<(), Error> {
 pub(crate) fn download_with_dependencies(packages: &[&str], dir: &Path) -> Result<(), Error> {
     let options = [format!("Dir::Cache::Archives={}", dir.display())];
     let download = || get(&options, &[DOWNLOAD, packages].concat());
-    download().or_else(|_| update(&[]).and_then(|()| download()))
+    if download().is_ok() {
+        return Ok(());
+    }
+    update_what_is_possible();
+    download()
+}
+
+/// Updates the machine's package lists. A source that fails may not be the one with the packages that are needed.
+fn update_what_is_possible() {
+    if let Err(error) = update(&[]) {
+        progress::print(&format!("warning: {error}"));
+    }
 }
 
 /// Downloads packages of another Debian release or architecture into a temporary directory in the cache, with the
@@ -76,10 +87,7 @@ fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
         match get_as_root(&arguments) {
             Err(_) if attempt < MAX_ATTEMPTS => {
                 std::thread::sleep(Duration::from_secs(u64::from(attempt)));
-                // The source that fails may not be the one with these packages.
-                if let Err(error) = update(&[]) {
-                    progress::print(&format!("warning: {error}"));
-                }
+                update_what_is_possible();
             }
             result => return result,
         }

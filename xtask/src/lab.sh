@@ -7,16 +7,39 @@ unpacked=$1
 shift
 
 if [ -d "$unpacked" ]; then
+    # Installed files take precedence, except for these, which are also unpacked if the installed ones are unsuitable.
+    # Nothing can be mounted on a dangling link, as Docker Desktop leaves behind, so empty files hide the installed ones.
+    replaced=
+    top=$(mktemp -d)
+    mount -t tmpfs -o mode=755 tmpfs "$top"
+    mkdir -m 755 "$top/bin"
+    for program in bin/busybox bin/docker; do
+        if [ -e "$unpacked/$program" ]; then
+            replaced="$replaced $program"
+            touch "$top/$program"
+        fi
+    done
+
     # An overlay hides the mounts below it, such as a virtual machine's kernel modules, so they are mounted again.
     exec 9</usr
     below=$(findmnt -ln -o TARGET | grep ^/usr/ || true)
-    mount -t overlay -o "lowerdir=/usr:$unpacked" trunkline /usr
+    mount -t overlay -o "lowerdir=$top:/usr:$unpacked" trunkline /usr
     for path in $below; do mount --no-canonicalize --bind "/proc/self/fd/9${path#/usr}" "$path"; done
     exec 9<&-
+    umount "$top"
+    rmdir "$top"
 
-    # Installed files take precedence, except for these, which are also unpacked if the installed ones are unsuitable.
-    for program in bin/busybox bin/docker; do
-        if [ -e "$unpacked/$program" ]; then mount --bind "$unpacked/$program" "/usr/$program"; fi
+    for program in $replaced; do mount --bind "$unpacked/$program" "/usr/$program"; done
+fi
+
+# A cgroup that has processes cannot pass controllers on to its children. Only the real root is exempt, and only that
+# lacks the file cgroup.type. In a container, Docker would otherwise turn the cgroup into a threaded one, in which no
+# test machine can boot. The container's processes therefore move to a child, as they do in Docker's own dind image.
+if [ -e /sys/fs/cgroup/cgroup.type ] && [ -w /sys/fs/cgroup/cgroup.procs ]; then
+    for pid in $(cat /sys/fs/cgroup/cgroup.procs); do
+        mkdir -p /sys/fs/cgroup/init
+        # The process may have exited in the meantime.
+        echo "$pid" 2>/dev/null >/sys/fs/cgroup/init/cgroup.procs || true
     done
 fi
 

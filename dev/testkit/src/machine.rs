@@ -92,7 +92,7 @@ sh -c '
         cat /proc/sys/kernel/random/uuid > run/boot_id
         mount --bind run/boot_id proc/sys/kernel/random/boot_id
         # Container runtimes and sandboxed units do not work in a chroot.
-        pivot_root . .
+        busybox pivot_root . .
         umount --lazy --no-canonicalize .
         mount --make-rshared /
         exec env -i container=lab PATH=$PATH /lib/systemd/systemd
@@ -100,8 +100,9 @@ sh -c '
 ' sh "$root" "$groups/$name" </dev/null >"$dir/console" 2>&1 &
 starter=$!
 while first=$(cat "/proc/$starter/task/$starter/children") && [ -z "$first" ]; do sleep 0.01; done
-# Leave only systemd in the cgroup: one that contains processes cannot enable controllers for its children.
-echo "$starter" > "$groups/cgroup.procs"
+# Leave only systemd in the cgroup: one that contains processes cannot enable controllers for its children. For the same
+# reason, the root cgroup of a container may refuse the starter, so it returns to the cgroup of this script.
+echo "$starter" > "$groups$(sed -n s/^0:://p /proc/self/cgroup)/cgroup.procs"
 # If the reader has already died, the machine must still be stopped.
 trap '' PIPE
 echo $first || true

@@ -85,7 +85,7 @@ unshare --mount --propagation private sh -ec '
     for directory in home/alice run/user/4242; do
         mount -t tmpfs -o uid=4242,gid=4242,mode=700,X-mount.mkdir tmpfs "$directory"
     done
-    pivot_root . .
+    busybox pivot_root . .
     umount --lazy --no-canonicalize .
     mount --make-rshared /
     echo $$

@@ -96,8 +96,11 @@ fn installed(program: &str) -> Option<PathBuf> {
     let is_suitable = match program {
         // The test images have no libraries.
         "busybox" => dist::is_static(&fs::read(&path).ok()?),
-        // The package podman-docker has a script of this name.
-        "docker" => !fs::read(&path).ok()?.starts_with(b"#!"),
+        // The package podman-docker has a script of this name, and a client can be left over from another installation.
+        "docker" => {
+            let is_script = fs::read(&path).ok()?.starts_with(b"#!");
+            !is_script && process::output(process::command(&path).arg("--version")).is_ok()
+        }
         _ => true,
     };
     is_suitable.then_some(path)
