@@ -109,17 +109,25 @@ fn job_keeps_its_addresses_across_updates_and_nodes() {
     let cluster = Cluster::start(&lan);
     let first = Shop::deploy(&cluster, "default");
 
-    // A changed task replaces the allocations one at a time.
-    let without_delay = "s/^job .*/&\\nupdate { min_healthy_time = \"0s\" }\\nmigrate { min_healthy_time = \"0s\" }/";
+    // A changed task replaces the allocations one at a time. With a sticky disk, each stays on its node.
+    let without_delay = "s/^job .*/&\\nupdate { min_healthy_time = \"0s\" }/";
+    let sticky = "s/^  group .*/&\\nephemeral_disk { sticky = true }/";
     let changed = "s/driver = .*/&\\nenv { VERSION = \"2\" }/";
-    cluster.nodes[0].ok(&format!("sed '{without_delay}; {changed}' {} | nomad job run -detach -", shipped(JOB)));
+    let edit = format!("sed '{without_delay}; {sticky}; {changed}' {}", shipped(JOB));
+    cluster.nodes[0].ok(&format!("{edit} | nomad job run -detach -"));
     let updated = Shop::replacing(&cluster, "default", &first.all());
     updated.assert_same_addresses(&first);
 
-    // Draining a node moves its allocations to the other one.
+    // Draining a node moves its allocations to the other one. Nomad can start a replacement there before it has
+    // detached the old allocation, whose address is then still in use, so the other node must wait for that.
     let drained = updated.client.node;
-    cluster.nodes[drained].ok("nomad node drain -self -enable -yes -detach");
+    let other = &cluster.nodes[1 - drained];
     let evicted: Vec<_> = updated.all().into_iter().filter(|allocation| allocation.node == drained).collect();
+    other.ok("nomad node eligibility -self -disable");
+    cluster.nodes[drained].ok("nomad node drain -self -enable -force -yes -detach");
+    let remaining = updated.all().len() - evicted.len();
+    other.eventually(&format!("trunkline endpoint ls --format json | jq -e 'length == {remaining}'"));
+    other.ok("nomad node eligibility -self -enable");
     let moved = Shop::replacing(&cluster, "default", &evicted);
     assert!(moved.all().iter().all(|allocation| allocation.node != drained));
     moved.assert_same_addresses(&first);
