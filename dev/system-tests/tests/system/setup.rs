@@ -104,7 +104,7 @@ fn docker_and_podman_follow_a_new_router() {
     let output = setup.run(&node.daemon, "");
     assert!(output.success(), "{output}");
     if !node.try_docker("run --rm --net lan --ip 10.7.0.54 busybox true").success() {
-        node.docker(&advice::arguments(&output.stderr, "docker network rm"));
+        node.docker(&advice::arguments(&output.stdout, "docker network rm"));
         setup.report(&node.daemon, "");
     }
     node.start_container("--net lan --ip 10.7.0.54", "dns");
@@ -138,7 +138,7 @@ fn existing_docker_networks_are_never_changed() {
     setup.assert_fails(&node.daemon, "--driver ipvlan", "uses the macvlan driver");
 
     for option in ["mdns", "host_access", "accept_ra"] {
-        advice::run(&node.daemon, &output.stderr, option);
+        advice::run(&node.daemon, &format!("{}{}", output.stdout, output.stderr), option);
         assert_eq!(node.inspect("lan")["settings"][option], true);
     }
 }

@@ -113,6 +113,26 @@ fn first_container_page_works() {
 }
 
 #[test]
+fn tutorial_works_beside_the_container_of_the_readme() {
+    let lan = Lan::new().unwrap();
+    let host = Node::with_package(&lan.host1);
+    let laptop = Node::with_mdns(&lan.laptop);
+    host.start_docker();
+    for command in &readme_docker_commands()[..2] {
+        host.ok(command);
+    }
+
+    let setup = host.shell("trunkline setup");
+    assert!(setup.success(), "{setup}");
+    assert!(!setup.stderr.contains("warning"), "{setup}");
+    let tutorial = join_lines(&read("docs/getting-started/first-container.md"));
+    host.ok(tutorial.lines().find(|line| line.starts_with("docker run")).unwrap());
+    for name in ["web", "site"] {
+        until!(laptop.shell(&format!("curl -m 5 http://{name}.local")).stdout == "Hello from the LAN\n");
+    }
+}
+
+#[test]
 fn two_hosts_page_works() {
     let lan = Lan::new().unwrap();
     let host1 = Node::with_package(&lan.host1);

@@ -145,23 +145,21 @@ pub(super) fn check_existing(args: &Args, network: &NetworkView, report: &mut Re
         return conflict(format!("and uses the {driver} driver"));
     }
 
-    let actual =
-        [(MDNS.key, settings.mdns), (HOST_ACCESS.key, settings.host_access), (ACCEPT_RA.key, settings.accept_ra)];
     let wanted = enabled_options(*driver);
-    for (key, is_set) in actual {
+    for (key, is_set) in [(MDNS.key, settings.mdns), (HOST_ACCESS.key, settings.host_access)] {
         if !is_set && wanted.contains(&key) {
-            let when = if key != ACCEPT_RA.key {
-                ""
-            } else if network.endpoints.iter().any(|endpoint| endpoint.exposed.is_some()) {
-                "run `trunkline expose --undo --all`, stop its other containers and "
-            } else {
-                "stop its containers and "
-            };
             report.warnings.push(format!(
-                "network {name} does not have the option {key}, and was left as it is; hint: to add it, {when}run \
-                 `trunkline network update -o {key}=true {name}`"
+                "network {name} does not have the option {key}, and was left as it is; hint: to add it, run `trunkline \
+                 network update -o {key}=true {name}`"
             ));
         }
+    }
+    // Everything works without IPv6, so this is no reason to interrupt running containers.
+    if !settings.accept_ra && wanted.contains(&ACCEPT_RA.key) {
+        report.notes.push(format!(
+            "Network {name} takes no IPv6 addresses from the router. While it is unused, you can change that with \
+             `trunkline network update -o accept_ra=true {name}`."
+        ));
     }
     if !settings.dhcp {
         report.notes.push(format!("Network {name} assigns its own addresses instead of using DHCP."));

@@ -353,7 +353,7 @@ fn add_to_runtime(
             let problem = format!("{product} already has a network {} with the {} driver", args.name, existing.driver);
             return Err(name_taken(&problem));
         }
-        report.warnings.extend(existing.subnet_warning(report.test.as_ref()));
+        report.notes.extend(existing.subnet_note(report.test.as_ref()));
         return Ok(());
     }
 

@@ -180,8 +180,9 @@ impl Installed {
 }
 
 impl RuntimeNetwork {
-    /// Returns a warning if the runtime would reject a static address on the LAN, as Docker does after a new router.
-    pub(super) fn subnet_warning(&self, test: Option<&TestResult>) -> Option<String> {
+    /// Returns a note if the runtime would reject a static address on the LAN. Docker before 29 does so after a new
+    /// router, and on a network that was created without `--subnet`. Containers with leases work all the same.
+    pub(super) fn subnet_note(&self, test: Option<&TestResult>) -> Option<String> {
         let address = test?.addresses.first()?;
         if self.subnets.is_empty() || self.subnets.iter().any(|subnet| subnet.contains(&address.addr())) {
             return None;
@@ -189,8 +190,8 @@ impl RuntimeNetwork {
 
         let name = &self.name;
         Some(format!(
-            "Docker network {name} does not have the subnet {}, so Docker rejects static addresses in it; hint: if you \
-             need them, stop its containers, run `docker network rm {name}`, and repeat the setup",
+            "Docker rejects static addresses in {} on {name}. If you need them, run `docker network rm {name}` while \
+             it is unused, and repeat the setup.",
             address.trunc()
         ))
     }
