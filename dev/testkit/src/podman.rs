@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, TestDaemon, command};
+use crate::{Error, Host, Output, Process, RUNTIMES_ROOTFS_ENV, TestDaemon, command};
 
 /// The path of the Debian root file system, relative to the cache directory.
 const ROOTFS: &str = "podman-trixie";
@@ -130,6 +130,15 @@ impl<'h> Podman<'h> {
         podman.rootless = Some(podman.succeeded(command::run(podman.host.name(), command)?)?.stdout.trim().to_owned());
         let import = podman.command("sh", ["-c", "tar -C /image -c . | podman import --quiet - busybox"]);
         podman.succeeded(command::run(podman.host.name(), import)?).map(|_| podman)
+    }
+
+    /// Starts the DHCP client that Podman's own macvlan driver needs, and waits until it listens.
+    pub fn start_dhcp_proxy(&self) -> Result<Process, Error> {
+        let script = "mkdir -p /run/podman && exec /usr/lib/podman/netavark dhcp-proxy --activity-timeout 0";
+        let mut proxy = Process::spawn(self.host, self.command("sh", ["-c", script]))?;
+        let socket = self.root.join("run/podman/nv-proxy.sock");
+        proxy.wait_until(|_| self.host.run("test", ["-S".as_ref(), socket.as_os_str()]).is_ok())?;
+        Ok(proxy)
     }
 
     /// Runs `podman ARGUMENTS` and captures its output. A nonzero exit code is not an error.

@@ -4,6 +4,7 @@
 
 mod chart;
 mod cni;
+mod dhcp;
 mod docker;
 mod encrypted;
 mod expose;
@@ -64,6 +65,8 @@ enum Part {
     Docker,
     /// A Compose project with leases and names, against Docker's macvlan driver with static addresses
     Lan,
+    /// New Podman containers with leases, against netavark's DHCP proxy
+    Dhcp,
     /// An exposed URL, against Caddy and Docker's published port
     Expose,
 }
@@ -117,6 +120,7 @@ fn measure(args: &Args, progress: &progress::Progress) -> Result<(Vec<report::Ro
             Part::Cni => cni::measure(&lab, progress, args.rounds)?,
             Part::Docker => docker::measure(&lab, progress, args.rounds, args.networks)?,
             Part::Lan => lan::measure(&lab, progress, args.rounds)?,
+            Part::Dhcp => dhcp::measure(progress)?,
             Part::Expose => {
                 let (rows, memory) = expose::measure(&lab, progress, args.rounds)?;
                 paragraphs.push(memory);

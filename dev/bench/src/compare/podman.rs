@@ -99,7 +99,7 @@ pub(super) fn measure_rootless(lab: &Lab, progress: &Progress, rounds: u16) -> R
     Ok(rows)
 }
 
-fn plugin(daemon: &TestDaemon<'_>) -> PathBuf {
+pub(super) fn plugin(daemon: &TestDaemon<'_>) -> PathBuf {
     daemon.program().with_file_name("trunkline-netavark")
 }
 
