@@ -26,14 +26,18 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("wireguard-go", "wireguard-go"),
 ];
 
-const TOPOLOGY: &str = "
-This demo runs in private namespaces. It does not change your own network, or use your own Docker daemon.
+const INTRODUCTION: &str =
+    "This demo runs in private namespaces. It does not change your own network, or use your own Docker daemon.";
 
+const TOPOLOGY: &str = "
     router (DHCP)        laptop           host1            host2
     192.168.1.1          192.168.1.20     192.168.1.10     192.168.1.11
          |                    |                |                |
     -----+--------------------+----------------+----------------+-----  LAN
 ";
+
+/// The chapters in the README's picture, which must fit a laptop's screen. They show Trunkline's two jobs.
+const PICTURED_CHAPTERS: [usize; 2] = [1, 4];
 
 const NEXT_STEPS: &str = "
 Try next:
@@ -45,7 +49,7 @@ Try next:
 /// The arguments of `trunkline-demo tour`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Also save the output as an SVG image
+    /// Also save the diagram and two chapters as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     /// Fail if the tour has to do without Docker, or has to skip a chapter
@@ -65,7 +69,7 @@ pub(super) fn run(args: &Args) -> Result<u8, Box<dyn std::error::Error>> {
         return Err(message.into());
     }
     let started = Instant::now();
-    print_line(TOPOLOGY);
+    print_line(format_args!("\n{INTRODUCTION}\n{TOPOLOGY}"));
     let docker_version = match &args.without_docker {
         Some(reason) => Err(reason.clone()),
         None => docker::probe().map_err(|error| docker::describe_failure(&error)),
@@ -100,7 +104,7 @@ pub(super) fn run(args: &Args) -> Result<u8, Box<dyn std::error::Error>> {
 
     print_line(NEXT_STEPS);
     if let Some(path) = &args.svg {
-        let image = svg::render(player.transcript());
+        let image = svg::render(TOPOLOGY.trim_matches('\n'), player.transcript(), &PICTURED_CHAPTERS);
         fs::write(path, image).map_err(|error| format!("failed to write {}: {error}", path.display()))?;
     }
     Ok(code)
