@@ -21,7 +21,7 @@ jobs:
       timeout-minutes: 360
 
   # The README's two commands, as a reader with the newest programs runs them in a container. Debian sid with uutils
-  # stands in for the next Ubuntu. The container has only the flag that the guide names, and --init to reap orphans.
+  # resembles the next Ubuntu. The container has only the flag that the guide names, and --init to reap orphans.
   newest-system:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

@@ -8,7 +8,7 @@ shift
 
 if [ -d "$unpacked" ]; then
     # Installed files take precedence, except for these, which are also unpacked if the installed ones are unsuitable.
-    # Nothing can be mounted on a dangling link, as Docker Desktop leaves behind, so empty files hide the installed ones.
+    # Docker Desktop can leave a dangling link, on which nothing can be mounted, so empty files hide installed ones.
     replaced=
     top=$(mktemp -d)
     mount -t tmpfs -o mode=755 tmpfs "$top"

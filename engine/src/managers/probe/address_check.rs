@@ -387,8 +387,8 @@ fn in_use_error(network: &Network, lan: &LanListener, address: IpAddr, mac: MacA
     Error::Conflict(
         ErrorCode::AddressInUse,
         format!(
-            "network {name}: address {address} is already in use: {owner}; hint: choose another address. If the reply is \
-             forged or comes from a switch's ARP cache, run `trunkline network update -o probe=false {name}`"
+            "network {name}: address {address} is already in use: {owner}; hint: choose another address. If the reply \
+             is forged or comes from a switch's ARP cache, run `trunkline network update -o probe=false {name}`"
         ),
     )
 }

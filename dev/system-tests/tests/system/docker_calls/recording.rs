@@ -211,7 +211,7 @@ fn containers_keep_their_leases_when_the_recording_is_replayed() {
     thread::spawn(move || serve_network(&listener, &id));
     host.run("ln", ["-s", api.to_str().unwrap(), "/run/docker.sock"]).unwrap();
 
-    // The daemon finds the data directory through a file that dockerd has open. A stopped shell stands in for dockerd,
+    // The daemon finds the data directory through a file that dockerd has open. A stopped shell imitates dockerd,
     // because the `sleep` of uutils or BusyBox does not work under another name.
     let root = tempfile::tempdir().unwrap();
     let script = "cd $0; mkdir volumes; cp /bin/sh dockerd; exec ./dockerd -c 'kill -STOP $$' 3>volumes/metadata.db";

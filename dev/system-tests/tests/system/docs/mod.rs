@@ -113,7 +113,7 @@ fn first_container_page_works() {
 }
 
 #[test]
-fn tutorial_works_beside_the_container_of_the_readme() {
+fn tutorial_works_after_the_example_in_the_readme() {
     let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
     let laptop = Node::with_mdns(&lan.laptop);

@@ -72,8 +72,8 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     }
 }
 
-/// Returns a server in `servers` that stands beside Trunkline's, and comes from neither Trunkline nor the host. Podman
-/// lists the servers of `--dns` in this way if the container is also on a bridge without DNS, such as the default one.
+/// Returns a server that `servers` lists in addition to Trunkline's, and that is not on the host. Podman adds the
+/// servers of `--dns` in this way if the container is also on a bridge without DNS, such as the default one.
 fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAddr> {
     let Container { cx, network, endpoint, .. } = *container;
     let has_own_server = servers.iter().any(|server| endpoint.resolver.servers.contains(server));
@@ -90,8 +90,8 @@ fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAdd
 
 fn describe_foreign(container: &Container<'_>, server: IpAddr) -> String {
     format!(
-        "the container has the DNS server {server} beside Trunkline's, so it either lacks the names on network {} or \
-         bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
+        "the container has the DNS server {server} as well as Trunkline's, so it either lacks the names on network {} \
+         or bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
          `podman network create` makes them",
         container.network.name
     )

@@ -28,7 +28,7 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
         ),
         (None, Some(duplicate)) => format!(
             "this host is probably a copy, so it does not use the addresses of the machine that used to answer {}; \
-             hint: if there is no such machine or it is gone for good, run `trunkline gc`, and start your containers \
+             hint: if there is no such machine or it will not return, run `trunkline gc`, and start your containers \
              again. To keep both, start that machine and its containers, and check again",
             describe(&duplicate)
         ),
