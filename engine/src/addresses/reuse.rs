@@ -1,7 +1,6 @@
 //! Performs the I/O that lets a container have its previous addresses back.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
 
 use ledger::{Holder, Input, PreviousAssignment, Recall};
 use model::{Endpoint, Network, Runtime};
@@ -10,55 +9,8 @@ use crate::addresses::{choice, claims, hints, previous, recall};
 use crate::context::Context;
 use crate::interfaces::links::ADDRESS_IN_USE;
 use crate::registry::Registry;
-use crate::registry::index::Key;
 use crate::request::EndpointRequest;
-use crate::{Error, schema, system};
-
-/// How long a Nomad allocation waits for the detach of the one that it may be replacing to begin, and to finish.
-const DETACH_START_TIMEOUT: Duration = Duration::from_secs(5);
-const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
-const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The age below which a replica counts as starting together with the new one, instead of being replaced by it.
-const MIN_REPLACED_AGE_MILLIS: u64 = 1000;
-
-/// Waits briefly for a local replica of the same Nomad group to release its addresses, unless the group has free ones.
-///
-/// Nomad attaches a replacement as soon as the old allocation's tasks have exited, concurrently with its detach. It
-/// does not say whether an allocation is a replacement, so an additional replica waits for [`DETACH_START_TIMEOUT`].
-pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &EndpointRequest) {
-    if request.container.group.is_none() {
-        return;
-    }
-    let Some(job) = &request.container.name else { return };
-    let holder = request.holder();
-
-    let registry = cx.registry.lock();
-    let Ok(network) = registry.network(network).cloned() else { return };
-    let mut replicas = Vec::new();
-    for replica in registry.endpoints.with(Key::Identity(job.clone())) {
-        let age = system::now().0.saturating_sub(replica.created.0);
-        if replica.network == network.id && age >= MIN_REPLACED_AGE_MILLIS && holder.is_same(&Holder::of(replica)) {
-            replicas.push(replica.id.clone());
-        }
-    }
-    drop(registry);
-    if replicas.is_empty() {
-        return;
-    }
-
-    let started = Instant::now();
-    loop {
-        let registry = cx.registry.lock();
-        let is_detaching = replicas.iter().any(|id| registry.endpoints.is_changing(id));
-        let timeout = if is_detaching { DETACH_TIMEOUT } else { DETACH_START_TIMEOUT };
-        let previous = previous::look_up(&registry, &network, request);
-        if started.elapsed() >= timeout || previous::restorable(&previous, &registry, &network, request).is_some() {
-            return;
-        }
-        drop(registry);
-        std::thread::sleep(REPLACEMENT_POLL_INTERVAL);
-    }
-}
+use crate::{Error, schema};
 
 /// Recalls a container's previous addresses from the hosts that keep them, unless it has others that are free.
 pub(crate) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {

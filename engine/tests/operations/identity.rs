@@ -1,8 +1,6 @@
 //! Tests what identifies a container under each runtime, and the names that users see.
 
 use std::sync::Mutex;
-use std::thread;
-use std::time::Duration;
 
 use dhcp::fake::Server;
 use model::Runtime::{Cni, Podman};
@@ -72,25 +70,6 @@ fn recreated_containers_get_their_own_addresses_in_any_order() {
         after[5..].sort();
         assert_eq!(after, before, "{driver}, dhcp={dhcp}");
     }
-}
-
-#[test]
-fn nomad_replacement_that_overtakes_the_detach_gets_the_same_addresses() {
-    let fixture = TestEngine::new();
-    let group = (Cni, "shop/web/ui");
-    fixture.create(&spec("macvlan", "n", &[SUBNET], LAN)).unwrap();
-    let old = start(&fixture, group, "old");
-    // A younger replica counts as starting together with the next one.
-    thread::sleep(Duration::from_secs(1));
-    let engine = &fixture.engine;
-    let new = thread::scope(|scope| {
-        scope.spawn(|| {
-            thread::sleep(Duration::from_millis(100));
-            engine.disconnect("n", &Target::Path(crate::fixture::path("old"))).unwrap();
-        });
-        start(&fixture, group, "new")
-    });
-    assert_eq!(addresses(&new), addresses(&old));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use model::request::{ConnectRequest, Target};
 use model::view::EndpointView;
 use model::{EndpointId, ErrorCode, Network, Runtime};
 
-use crate::addresses::{repeated, reuse};
+use crate::addresses::repeated;
 use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
@@ -104,8 +104,6 @@ pub(crate) fn attach(
     network: &str,
     workload: &Workload,
 ) -> Result<EndpointView, Error> {
-    reuse::await_replaced_replica(cx, network, &workload.request);
-
     let mut priority = 0;
     let mut retries = 0;
     let mut first_conflict = None;

@@ -137,7 +137,6 @@ fn job_keeps_its_addresses_across_updates_and_nodes() {
     cluster.await_resolves(&moved.client, "web.shop.app.internal", &moved.web);
 }
 
-/// The exec driver creates a namespace so quickly that Nomad attaches it before it has detached the previous one.
 #[test]
 fn exec_driver_job_keeps_its_address_and_resolves_names() {
     let lan = Lan::new();
@@ -151,6 +150,10 @@ fn exec_driver_job_keeps_its_address_and_resolves_names() {
             format!("nomad alloc exec -i=false {} /bin/busybox nslookup -type=a shop.app.internal", allocation.id);
         cluster.nodes[0].eventually(&format!("{lookup} | grep -x 'Address: {}'", allocation.address));
         versions.push(allocation);
+
+        // This driver creates a namespace so quickly that an update can attach it before the old one is detached.
+        cluster.nomad("job stop -detach shop");
+        cluster.await_endpoints(0);
     }
     assert_eq!(addresses(&versions).len(), 1, "{versions:?}");
 }
