@@ -16,13 +16,16 @@ fn ipv6_stays_disabled_through_a_restart_of_the_daemon() {
         "{MACVLAN} -o parent=eth0 -o accept_ra=true --subnet 192.168.1.0/24 --gateway 192.168.1.254 --ipv6 \
          --subnet fd00:1::/64 --gateway fd00:1::254 lan"
     ));
-    let on_interface = if node.dockerd.version().unwrap() >= RECENT_VERSION {
-        "--net name=lan,driver-opt=com.docker.network.endpoint.sysctls=net.ipv6.conf.IFNAME.disable_ipv6=1"
-    } else {
-        "--net lan --sysctl net.ipv6.conf.eth0.disable_ipv6=1"
+    let everywhere = "--net lan --sysctl net.ipv6.conf.all.disable_ipv6=1";
+    let on_interface = match node.dockerd.version().unwrap() {
+        ..RECENT_VERSION => "--net lan --sysctl net.ipv6.conf.eth0.disable_ipv6=1",
+        // Docker 28 tries to announce the address that an interface's own setting has removed, and then refuses to
+        // start the container, whatever the driver (moby/moby@2bb0443ae9).
+        RECENT_VERSION => everywhere,
+        _ => "--net name=lan,driver-opt=com.docker.network.endpoint.sysctls=net.ipv6.conf.IFNAME.disable_ipv6=1",
     };
     node.start_container(on_interface, "one");
-    node.start_container("--net lan --sysctl net.ipv6.conf.all.disable_ipv6=1", "all");
+    node.start_container(everywhere, "all");
     node.start_container("--net lan", "plain");
 
     for _ in 0..2 {
