@@ -27,7 +27,8 @@ impl<'h> Fixture<'h> {
         let fixture = Self { daemon, podman, server };
         fixture.ok("network create -d trunkline-macvlan -o network=lan lan");
         fixture.ok("network create --subnet 10.89.0.0/24 --subnet fd00:89::/64 back");
-        fixture.run("db", "--network back:ip=10.89.0.2,ip=fd00:89::2,alias=db.example.test");
+        // The first container gets the first addresses. Podman 6.1 cannot reload one that has asked for them.
+        fixture.run("db", "--network back:alias=db.example.test");
         fixture
     }
 
