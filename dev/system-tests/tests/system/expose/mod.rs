@@ -128,7 +128,7 @@ pub(crate) fn only_published_ports_open_and_nothing_else_changes(driver: &str) {
 
     assert!(server.node.ok("expose --all").contains("http://web.local"));
     let address = server.resolve("web");
-    assert_ports(&server, &web, address);
+    assert_ports(&server, &web, address, driver);
     assert_eq!(server.shell(&web, DESCRIBE), container);
     assert_eq!(shell(&lan.host, "ip -4 -o address"), host_addresses);
 
@@ -142,7 +142,7 @@ pub(crate) fn only_published_ports_open_and_nothing_else_changes(driver: &str) {
     server.node.check();
 }
 
-fn assert_ports(server: &Server<'_>, web: &Container, address: IpAddr) {
+fn assert_ports(server: &Server<'_>, web: &Container, address: IpAddr, driver: &str) {
     let own = |port| SocketAddr::new(address, port);
     let host = Sandbox::open(&server.lan.host.path()).unwrap();
     for (client, source) in [(&server.laptop, LAPTOP), (&server.visitor, VISITOR), (&host, HOST)] {
@@ -161,10 +161,14 @@ fn assert_ports(server: &Server<'_>, web: &Container, address: IpAddr) {
     }
     until!(server.lan.laptop.run("ping", ["-c1", "-W1", &address.to_string()]).is_ok());
 
-    // The namespace routes for nobody, and has no IPv6.
-    shell(&server.lan.laptop, &format!("ip route add {HOST} via {address}"));
-    assert_eq!(tcp(&server.laptop, at(HOST, 22), &host, 22), None);
-    shell(&server.lan.laptop, &format!("ip route del {HOST}"));
+    // The namespace routes for nobody. With ipvlan, it has the host's MAC address, so the host itself gets the frame.
+    if driver == "macvlan" {
+        shell(&server.lan.laptop, &format!("ip route add {HOST} via {address}"));
+        assert_eq!(tcp(&server.laptop, at(HOST, 22), &host, 22), None);
+        shell(&server.lan.laptop, &format!("ip route del {HOST}"));
+    }
+
+    // The namespace has no IPv6.
     let namespace = server.node.daemon.run_dir().join("netns/expose");
     assert_eq!(
         shell(&server.lan.host, &format!("nsenter --net={} ip -6 -o address show url0", namespace.display())),
