@@ -49,7 +49,7 @@ fn walkthrough_works_with_docker_consul_and_serf() {
         .assert_fails("run --rm --net demonet --ip 192.168.0.100 busybox true", &["192.168.0.100", "[address_in_use]"]);
     nodes.iter().for_each(DockerHost::check);
 
-    assert_records_name_the_containers(docker0, docker1);
+    assert_records_name_the_containers(&underlay, docker1);
     docker0.docker("rm -f C0");
     until!(in_overlay(docker1, "ip neigh show dev vxlan0 nud permanent").is_empty());
     // The overlay exists until the last Docker host removes it.
@@ -112,9 +112,10 @@ fn assert_agent_sees_joins_and_leaves(underlay: &Underlay, docker1: &DockerHost<
 }
 
 /// Ends with a container named C0 on each host.
-fn assert_records_name_the_containers(docker0: &DockerHost<'_>, docker1: &DockerHost<'_>) {
+fn assert_records_name_the_containers(underlay: &Underlay, docker1: &DockerHost<'_>) {
     let records = || {
-        let listing = docker0.host.run("python3", ["-c", ENDPOINTS]).unwrap().stdout;
+        // The files of a newer Docker host have no Python.
+        let listing = underlay.store.run("python3", ["-c", ENDPOINTS]).unwrap().stdout;
         let mut records: Vec<String> = listing.split("Endpoint Name: ").skip(1).map(|it| it.trim().into()).collect();
         records.sort();
         records

@@ -15,6 +15,10 @@ use crate::fixtures::docker::{DockerHost, lan};
 const POOL: &str = "--subnet 192.168.1.0/24 --gateway 192.168.1.254 --ip-range 192.168.1.64/28";
 const STOPPED_MAC: &str = "02:00:00:00:77:41";
 
+/// The version of Docker whose own driver gives a reconnected container a random MAC address. Earlier versions derive
+/// it from the IP address, and later ones accept the one that is requested.
+const RANDOM_MAC_VERSION: u32 = 28;
+
 /// The steps for [`populate`]: create and remove the trial network, disconnect two containers, remove and create the
 /// network, and connect three containers.
 const STEPS: usize = 9;
@@ -57,6 +61,20 @@ fn snapshot(node: &DockerHost<'_>) -> Value {
         "settings": [network["IPAM"]["Config"], network["Options"], network["Labels"]],
         "addresses": [addresses(node, "dynamic"), addresses(node, "fixed")],
     })
+}
+
+/// Returns `earlier` with the current addresses, and asserts that `warnings` announce each new one as a MAC address.
+fn with_announced_macs(node: &DockerHost<'_>, mut earlier: Value, warnings: &str) -> Value {
+    for (index, name) in ["dynamic", "fixed"].into_iter().enumerate() {
+        let old: BTreeSet<String> = serde_json::from_value(earlier["addresses"][index].take()).unwrap();
+        let new = addresses(node, name);
+        assert_eq!(new.len(), old.len(), "{name} had {old:?}, and has {new:?}");
+        for mac in new.difference(&old) {
+            assert!(warnings.contains(&format!("container {name} the MAC address {mac}")), "{mac}: {warnings}");
+        }
+        earlier["addresses"][index] = json!(new);
+    }
+    earlier
 }
 
 /// Asserts that nothing from [`populate`] is lost. This starts the stopped container.
@@ -258,6 +276,8 @@ fn failure_or_interruption_at_any_step_returns_to_dockers_driver() {
     let node = DockerHost::start(&host);
     populate(&node);
     let before = snapshot(&node);
+    let mut expected = before.clone();
+    let has_random_macs = node.dockerd.version().unwrap() == RANDOM_MAC_VERSION;
 
     // Ctrl-C has no effect once the last step has begun.
     for (fault, steps) in [(Fault::Refusal, 1..=STEPS), (Fault::Signal(Signal::INT), 1..=STEPS - 1)] {
@@ -267,7 +287,10 @@ fn failure_or_interruption_at_any_step_returns_to_dockers_driver() {
             assert_eq!(output.status.code(), Some(if fault == Fault::Refusal { 1 } else { 130 }));
             assert_eq!(driver(&node), "macvlan");
             assert_eq!(node.ok("network ls -q"), "");
-            assert_intact(&node, &before);
+            if has_random_macs {
+                expected = with_announced_macs(&node, expected, &String::from_utf8_lossy(&output.stderr));
+            }
+            assert_intact(&node, &expected);
             node.docker("stop -t 0 stopped");
         }
     }
