@@ -140,14 +140,27 @@ impl History {
     /// Returns whether `run` takes back an address that the container of `other` has borrowed from it. Two containers
     /// that have borrowed each other's addresses keep them beyond the outage, until both are stopped.
     fn ends_loan(&self, run: &Run, other: &Run) -> bool {
-        let mut loan = other;
-        while let Some(previous) = self.previous(loan)
-            && previous.container.addresses == other.container.addresses
-        {
-            loan = previous;
-        }
+        let loan = self.first_with_addresses_of(other);
         let mut earlier = std::iter::successors(self.previous(run), |run| self.previous(run));
-        self.is_loan(loan) && earlier.any(|own| own.started < loan.started && own.shares_address(loan))
+        let was_own = earlier.any(|own| own.started < loan.started && own.shares_address(loan));
+
+        // The second half of such a swap can happen after the outage, while the first borrower is still running.
+        let own_loan = self.previous(run).map(|previous| self.first_with_addresses_of(previous));
+        let is_swap = own_loan
+            .zip(self.previous(loan))
+            .is_some_and(|(own_loan, lender)| self.is_loan(own_loan) && own_loan.shares_address(lender));
+        was_own && (self.is_loan(loan) || is_swap)
+    }
+
+    /// Returns the run since which the container of `run` has had the same addresses.
+    fn first_with_addresses_of<'a>(&'a self, run: &'a Run) -> &'a Run {
+        let mut first = run;
+        while let Some(previous) = self.previous(first)
+            && previous.container.addresses == run.container.addresses
+        {
+            first = previous;
+        }
+        first
     }
 
     /// Returns whether `run` has only addresses that its container had in `previous`, or had to do without then.
