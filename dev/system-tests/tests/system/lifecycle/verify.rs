@@ -263,7 +263,11 @@ impl<'a> Expected<'a> {
             Fault::Store | Fault::Disk(_) | Fault::Clock(..) => CLUSTER,
         };
         let of_hosts = if self.is_all_on() { &[] } else { CLUSTER };
-        self.faults.iter().flat_map(of_fault).chain(of_hosts).copied().collect()
+        let mut symptoms: Vec<_> = self.faults.iter().flat_map(of_fault).chain(of_hosts).copied().collect();
+        if self.faults.iter().any(|fault| matches!(fault, Fault::Clock(..))) {
+            symptoms.push("[certificate_invalid]");
+        }
+        symptoms
     }
 
     /// Compares the records, interfaces and leases with the containers, if the site is whole.
