@@ -27,8 +27,7 @@ impl<'h> Fixture<'h> {
         let fixture = Self { daemon, podman, server };
         fixture.ok("network create -d trunkline-macvlan -o network=lan lan");
         fixture.ok("network create --subnet 10.89.0.0/24 --subnet fd00:89::/64 back");
-        // The first container gets the first addresses. Podman 6.1 cannot reload one that has asked for them.
-        fixture.run("db", "--network back:alias=db.example.test");
+        fixture.run("db", "--network back:ip=10.89.0.2,ip=fd00:89::2,alias=db.example.test");
         fixture
     }
 
@@ -183,7 +182,11 @@ fn silence_of_aardvark_dns_is_no_answer_and_is_diagnosed() {
     fixture.signal_aardvark("-KILL");
     assert_no_response(&fixture);
     let report = advice::finished_check(&fixture.daemon, "");
-    fixture.ok(&advice::arguments(&report.stdout, "podman network reload"));
+    if let Err(error) = fixture.podman.ok(&advice::arguments(&report.stdout, "podman network reload")) {
+        // Podman 6.1 fails to reload a static address on its own bridge. The guide says to repeat that reload.
+        assert!(error.to_string().contains("IPAM error: requested ip address 10.89.0.2"), "{error}");
+        fixture.ok("network reload db");
+    }
     until_eq("db after the reload", &"10.89.0.2", || fixture.dig("app", "169.254.53.53", "db"));
 }
 
