@@ -8,7 +8,7 @@ use super::{INTERNET, Lan, shipped, wget};
 
 const JOB: &str = "examples/nomad/shop.nomad.hcl";
 
-/// A job for the exec driver. It runs on one node, so that each version replaces the previous one there.
+/// A job for the exec driver. It always runs on the first node.
 const EXEC_JOB: &str = r#"
 job "shop" {
   constraint {
