@@ -7,7 +7,8 @@ use crate::{Error, Host, Process, TestDaemon};
 /// A `trunkline dns` process without capabilities. It is killed when dropped.
 pub struct DnsServer<'h> {
     host: &'h Host,
-    args: Vec<String>,
+    /// The program and its arguments.
+    command: Vec<String>,
     process: Option<Process>,
     _state: TempDir,
 }
@@ -19,10 +20,11 @@ impl<'h> DnsServer<'h> {
         let program = daemon.program();
         let socket = daemon.run_dir().join("dns-records.sock");
         let [program, socket, directory] = [program, &socket, state.path()].map(|path| path.display().to_string());
-        let args = ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", &program, "dns", "--records-socket"];
-        let args = args.into_iter().chain([socket.as_str(), "--state-dir", &directory]).chain(flags.iter().copied());
-        let args = args.map(str::to_owned).collect();
-        let mut server = Self { host: daemon.host(), args, process: None, _state: state };
+        let mut words = vec!["setpriv", "--inh-caps=-all", "--bounding-set=-all", "--no-new-privs"];
+        words.extend([&program, "dns", "--records-socket", &socket, "--state-dir", &directory]);
+        words.extend(flags);
+        let command = words.into_iter().map(str::to_owned).collect();
+        let mut server = Self { host: daemon.host(), command, process: None, _state: state };
         server.restart()?;
         Ok(server)
     }
@@ -30,11 +32,18 @@ impl<'h> DnsServer<'h> {
     /// Kills the server and starts it again with the same state directory.
     pub fn restart(&mut self) -> Result<(), Error> {
         self.process = None;
-        let process = self.process.insert(Process::spawn(self.host, self.host.command("setpriv", &self.args))?);
+        let command = self.host.command(&self.command[0], &self.command[1..]);
+        let process = self.process.insert(Process::spawn(self.host, command)?);
         // A test may replace the host's /usr next, which would break a process that is still loading its libraries.
         // The server is past that point once it has a second thread.
         let tasks = format!("/proc/{}/task", process.pid());
         process.wait_until(|_| std::fs::read_dir(&tasks).is_ok_and(|tasks| tasks.count() > 1))
+    }
+
+    /// Restarts the server with a hard limit on its open files, which it cannot raise.
+    pub fn restart_with_file_limit(&mut self, files: u32) -> Result<(), Error> {
+        self.command.splice(..0, ["prlimit".to_owned(), format!("--nofile={files}")]);
+        self.restart()
     }
 
     /// Returns the server's PID, or `None` if it is stopped.

@@ -78,7 +78,10 @@ fn flood_does_not_starve_other_containers() {
     let (_switch, host, _other) = lan();
     let fixture = TestHost::start(&host);
     let _upstream = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
-    let _server = DnsServer::start(&fixture.daemon, &["--server", "127.0.0.1"]).unwrap();
+    let mut server = DnsServer::start(&fixture.daemon, &["--server", "127.0.0.1"]).unwrap();
+    // The quota of open queries follows this limit. To reach the usual quota before the first queries time out, the
+    // server would have to forward 200 per second, and on a busy machine it does not get enough CPU time for that.
+    server.restart_with_file_limit(256).unwrap();
     fixture.create("-o parent=eth0 -o dns=true --subnet 10.8.0.0/24 good");
     fixture.create("-o parent=eth0 -o dns=true --subnet 10.9.0.0/24 evil");
     fixture.ok("run -d --net good --name far sleep 3600");
