@@ -54,6 +54,7 @@ fn check(kind: Runtime) {
         count_leaks(bed);
         apply(bed, POLICY);
         for (network, driver, flags) in [("lan", "macvlan", LAN), ("app", "overlay", OVERLAY)] {
+            println!("testing {driver}");
             create_network(bed, network, driver, flags);
             let mut settings = vec![labeled(kind, network)];
             bed.runtime.start_client("allowed", network, &settings, server(ALLOWED)).unwrap();
