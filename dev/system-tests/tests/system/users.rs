@@ -484,19 +484,27 @@ fn metrics_connections_cannot_exhaust_descriptors() {
     holder.wait().unwrap();
 }
 
+/// Perl script that opens more idle connections than the API socket serves at once. Unlike [`HOLD`], it sends no
+/// requests, because answering them would make the test depend on how much CPU time the daemon gets.
+const HOLD_IDLE: &str = "use IO::Socket::UNIX; \
+    for (1 .. 1100) { my $s = IO::Socket::UNIX->new(Peer => $ARGV[0]) or die $!; push @all, $s; } \
+    $| = 1; print qq(held\\n); sleep 100000";
+
 /// The idle timeout also applies to root's connections.
 #[test]
 fn idle_connections_time_out() {
     let (_switch, host, _) = lan();
     let fixture = setup(&host);
-    let mut holder = testkit::command("perl")
-        .args(["-e", HOLD])
+    // The usual limit of 1,024 open files is too low for that many connections.
+    let mut holder = testkit::command("prlimit")
+        .args(["--nofile=2048", "perl", "-e", HOLD_IDLE])
         .arg(fixture.daemon.socket())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut line = String::new();
     BufReader::new(holder.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    assert_eq!(line, "held\n");
     let output = fixture.daemon.shell("timeout 100 trunkline status").unwrap();
     holder.kill().unwrap();
     holder.wait().unwrap();
