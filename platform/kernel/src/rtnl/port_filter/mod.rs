@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use aya::maps::MapInfo;
 use aya::programs::{ProgramError, ProgramInfo, SchedClassifier, TestRun, TestRunOptions};
-use aya::{Ebpf, EbpfLoader};
+use aya::{Ebpf, EbpfLoader, VerifierLogLevel};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use parking_lot::Mutex;
 use plan::port_filter::maps::Key;
@@ -164,6 +164,9 @@ fn load_any() -> Result<Program, Failure> {
 
 fn load(layout: &layout::Layout) -> Result<Program, Failure> {
     let mut loader = EbpfLoader::new();
+    // By default, aya asks for a trace of every instruction, and repeats a failed load with larger and larger buffers.
+    // That can take minutes, during which containers cannot start. This level still has the reason for a rejection.
+    loader.verifier_log_level(VerifierLogLevel::STATS);
     if *layout != layout::FROM_BTF {
         loader.btf(None);
     }
