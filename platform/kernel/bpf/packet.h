@@ -285,6 +285,25 @@ INLINE bool parse(struct __sk_buff *skb, u16 type, struct packet *packet) {
     return true;
 }
 
+// Nothing writes to this variable. Since something could, the verifier does not know that it is 0.
+volatile u32 unknown_zero = 0;
+
+// Makes the verifier forget what it has learned about `packet`, whose contents stay the same.
+//
+// Each path through `parse` tells the verifier something else about the fields, such as the IP version or the range of
+// an offset, so it would check all the code that follows once for each of them. That takes more than the million steps
+// that it allows on Linux 6.18. Once the fields are unknown, the paths look alike, and it checks that code only once.
+INLINE void hide_from_verifier(struct packet *packet) {
+    // Without `volatile`, the compiler keeps copies of the fields, for which the stack has no room.
+    typedef volatile u32 __attribute__((may_alias)) word;
+    word *words = (word *)packet;
+    u32 zero = unknown_zero;
+#pragma unroll
+    for (u32 index = 0; index < sizeof *packet / sizeof *words; index++) {
+        words[index] ^= zero;
+    }
+}
+
 // Fills in `quoted` from the packet that `error` is about. Fails unless `error` is an ICMP error for its sender.
 INLINE bool parse_quoted(struct __sk_buff *skb, const struct packet *error, struct packet *quoted) {
     if (!is_icmp(error)) {

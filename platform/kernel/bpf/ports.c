@@ -149,6 +149,7 @@ SECTION("classifier") int port_filter(struct __sk_buff *skb) {
         return target ? bpf_redirect(target, 0) : TC_ACT_UNSPEC;
     }
 
+    hide_from_verifier(&packet);
     if (is_from_container && !(port.flags & IS_HOST) && !offloads_are_safe(skb, &packet)) {
         return drop(OFFLOAD);
     }

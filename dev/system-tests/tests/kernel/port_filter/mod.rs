@@ -4,6 +4,7 @@ mod flows;
 mod frames;
 mod policies;
 mod sources;
+mod verifier;
 
 use std::net::IpAddr;
 use std::sync::Arc;
