@@ -153,7 +153,9 @@ fn revert_unplanned(plan: &LinkPlan, observed: &ObservedLink, ops: &mut Vec<Op>)
     }
 
     for address in &observed.addresses {
-        if !plan.addresses.contains(address) && dormant_link_local(plan) != Some(*address) {
+        // Neighbor discovery needs an IPv6 link-local address, and before Linux 5.18, nothing shows that the kernel
+        // has generated it.
+        if !plan.addresses.contains(address) && !crate::is_link_local(address) {
             ops.push(Op::DelAddress(*address));
         }
     }

@@ -115,7 +115,7 @@ pub struct ObservedLink {
     /// Security-relevant sysctls, if the link is a bridge or a host-access interface. Other sysctls are not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sysctls: Vec<Sysctl>,
-    /// IP addresses, excluding kernel-generated link-local addresses.
+    /// IP addresses, excluding kernel-generated link-local addresses if the kernel marks them (since Linux 5.18).
     pub addresses: Vec<IpNet>,
     /// Routes in the main table, excluding those with protocol `kernel` or `ra`.
     pub routes: Vec<Route>,

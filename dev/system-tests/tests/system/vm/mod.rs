@@ -12,6 +12,7 @@ mod ipvlan;
 mod macvlan;
 mod many_vlans;
 mod multicast;
+mod overlay;
 mod policy;
 mod policy_ipvlan;
 mod rootless;
