@@ -75,7 +75,8 @@ pub(crate) fn warning(cx: &Context) -> Option<Finding> {
 
     let problem = format!(
         "containers on overlays can use each other's IP addresses, and policies and guards are unavailable, because \
-         BPF cannot be loaded: {reason}; hint: run only containers that you trust on this host"
+         BPF cannot be loaded: {reason}; hint: the full reason is in the daemon's log. Until you have fixed it, run \
+         only containers that you trust on this host"
     );
     Some(Finding::new(FindingCode::PortFilterUnavailable, Subject::Host, &cx.this_host.name, problem))
 }
@@ -328,8 +329,13 @@ mod tests {
             let endpoint = host.attach(&host.network("overlay", "n", &[]), "a");
             assert_eq!(offloads(&host, &namespaces::netns_of(&endpoint.attachment)), [has_bpf; 2]);
             assert_eq!(findings(&host), []);
-            let warned = warning(&host.engine.cx).map(|finding| finding.code);
-            assert_eq!(warned, (!has_bpf).then_some(FindingCode::PortFilterUnavailable));
+            let warned = warning(&host.engine.cx);
+            assert_eq!(warned.as_ref().map(|it| it.code), (!has_bpf).then_some(FindingCode::PortFilterUnavailable));
+            if let Some(finding) = warned {
+                assert!(finding.message().contains("daemon's log"), "{finding:?}");
+                let error = host.engine.cx.filters.load().unwrap_err().to_string();
+                assert!(error.contains("daemon's log"), "{error}");
+            }
         }
     }
 

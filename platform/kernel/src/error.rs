@@ -49,8 +49,8 @@ pub enum Error {
     },
     /// The kernel does not run the port filter.
     #[error(
-        "failed to load the BPF filter that policies, guards and rootless containers need: {reason}; hint: run \
-         Trunkline on a physical or virtual machine whose kernel allows BPF"
+        "failed to load the BPF filter that policies, guards and rootless containers need: {reason}; hint: the \
+         full reason is in the daemon's log. Trunkline needs a physical or virtual machine whose kernel allows BPF"
     )]
     NoPortFilter {
         /// The cause.

@@ -304,7 +304,8 @@ finding_codes! {
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
         PortFilterUnavailable = "port_filter_unavailable",
             "The daemon cannot load BPF, so containers on overlays can use each other's IP addresses.",
-            "Run only containers that you trust on this host, or move them to a physical or virtual machine.",
+            "The reason is in the daemon's log. Run only containers that you trust on this host, or move them to a \
+             physical or virtual machine.",
             severity: Advice;
         PolicyNotEnforced = "policy_not_enforced",
             "The filters that enforce network policies are missing, were modified or could not be installed.",
