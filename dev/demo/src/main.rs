@@ -39,7 +39,11 @@ enum Command {
     /// A short tour with Docker: macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
     Tour(tour::Args),
     /// The tour's chapter about the VLAN trunk, for a virtual machine
-    Trunk,
+    Trunk {
+        /// Use `trunkline run` instead of Docker
+        #[arg(long)]
+        without_docker: bool,
+    },
     /// macvlan, ipvlan and VLAN trunks in depth
     Lan,
     /// An overlay between two Docker hosts with Consul, observed by a Serf agent
@@ -62,7 +66,7 @@ enum Command {
 fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Tour(args) => tour::run(&args),
-        Command::Trunk => tour::trunk::run_alone().map_err(Into::into),
+        Command::Trunk { without_docker } => tour::trunk_vm::run_alone(without_docker).map_err(Into::into),
         Command::Lan => lan().map_err(Into::into),
         Command::Overlay => overlay::overlay().map_err(Into::into),
         Command::Shell { package } => shell::run(&package),

@@ -59,16 +59,14 @@ impl<'l> Player<'l> {
         !self.failures.is_empty()
     }
 
-    /// Prints the output of another player, and counts its checks.
-    pub(super) fn replay(&mut self, output: &str) {
-        for line in output.lines() {
-            if let Some(description) = line.strip_prefix(PASSED) {
-                self.expect(description, true);
-            } else if let Some(description) = line.strip_prefix(FAILED) {
-                self.expect(description, false);
-            } else {
-                self.print(line);
-            }
+    /// Prints a line from another player, and counts it if it reports a check.
+    pub(super) fn replay(&mut self, line: &str) {
+        if let Some(description) = line.strip_prefix(PASSED) {
+            self.expect(description, true);
+        } else if let Some(description) = line.strip_prefix(FAILED) {
+            self.expect(description, false);
+        } else {
+            self.print(line);
         }
     }
 

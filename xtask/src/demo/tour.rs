@@ -1,8 +1,8 @@
 //! Prepares and runs the tour. It uses Docker and a virtual machine if it can, but needs neither.
 
-use std::io::Write;
+use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{ChildStdin, Stdio};
+use std::process::{ChildStdin, ExitStatus, Stdio};
 
 use serde_json::{Value, json};
 
@@ -10,10 +10,13 @@ use super::Args;
 use crate::error::Error;
 use crate::setup::{packages, services};
 use crate::vm::{self, Job, KERNELS};
-use crate::{cargo, lab, probe, process, sudo, supervisor};
+use crate::{cargo, lab, probe, process, progress, sudo, supervisor};
 
-/// The time limit for the trunk's chapter in a virtual machine, which usually takes less than 30 seconds.
-const VM_TIMEOUT_SECONDS: u64 = 600;
+/// The time limit for the trunk's chapter in a virtual machine, which usually takes less than two minutes.
+const VM_TIMEOUT_SECONDS: u64 = 900;
+
+/// How `trunkline-demo trunk` starts the line in which it gives up on Docker.
+const NO_DOCKER: &str = "no Docker: ";
 
 /// What this machine can offer the tour.
 struct Prepared {
@@ -53,10 +56,12 @@ pub(super) fn run(args: &Args) -> Result<u8, Error> {
     let mut command = sudo::elevate(supervisor::command(&lab::wrap(words)?).env("TRUNKLINE_BIN", &trunkline));
     let mut tour = command.stdin(Stdio::piped()).spawn().map_err(process::start_error(&command))?;
     // The virtual machine boots while the tour shows its first chapters.
-    match prepared.trunk {
-        Trunk::OnHost => {}
-        Trunk::InVm => send(tour.stdin.take(), &play_trunk_in_vm(demo, &trunkline)),
-        Trunk::Nowhere(error) => send(tour.stdin.take(), &json!({ "error": summarize(&error.to_string()) })),
+    if let Some(mut input) = tour.stdin.take() {
+        match prepared.trunk {
+            Trunk::OnHost => {}
+            Trunk::InVm => play_trunk_in_vm(&demo, &trunkline, &mut input),
+            Trunk::Nowhere(error) => skip_trunk(&mut input, &error.to_string()),
+        }
     }
     tour.wait().map(process::exit_code).map_err(process::start_error(&command))
 }
@@ -74,38 +79,86 @@ fn prepare() -> Result<Prepared, Error> {
     Ok(Prepared { docker_error, trunk })
 }
 
-/// Returns the chapter's result, in the form that `dev/demo/src/tour/trunk.rs` describes.
-fn play_trunk_in_vm(demo: String, trunkline: &Path) -> Value {
-    let job = Job {
+/// Plays the chapter in a virtual machine, and sends the tour the messages of `dev/demo/src/tour/trunk_vm.rs`.
+fn play_trunk_in_vm(demo: &str, trunkline: &Path, tour: &mut ChildStdin) {
+    let mut job = Job {
         env: vec![("TRUNKLINE_BIN".to_owned(), trunkline.display().to_string())],
         timeout: Some(VM_TIMEOUT_SECONDS),
-        ..Job::new(KERNELS[0], cargo::root(), vec![demo, "trunk".to_owned()])
+        ..Job::new(KERNELS[0], cargo::root(), vec![demo.to_owned(), "trunk".to_owned()])
     };
-    let mut command = vm::supervised_command(&job);
-    let output = match command.stdin(Stdio::null()).output() {
-        Ok(output) => output,
-        Err(error) => return json!({ "error": error.to_string() }),
-    };
+    let mut result = relay_output(&job, tour);
 
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        return json!({ "output": stdout, "success": true });
-    }
-    // Only xtask's own errors start this way. A failure of the demo inside the machine must fail the tour.
-    if stdout.is_empty()
-        && let Some(reason) = stderr.lines().find_map(|line| line.strip_prefix("error: "))
+    // A new machine is free of whatever a stuck Docker has left running.
+    if let Ok(outcome) = &result
+        && let Some(reason) = outcome.error_after(NO_DOCKER)
     {
-        return json!({ "error": summarize(reason) });
+        let notice = format!("Docker did not start there, so this chapter uses `trunkline run` instead: {reason}");
+        send(tour, &json!({ "fall_back": notice }));
+        job.command.push("--without-docker".to_owned());
+        result = relay_output(&job, tour);
     }
-    json!({ "output": format!("{stdout}{stderr}"), "success": false })
+
+    let outcome = match result {
+        Ok(outcome) => outcome,
+        Err(error) => return skip_trunk(tour, &error.to_string()),
+    };
+    if !outcome.status.success() {
+        // Only xtask's own errors start this way. A failure of the demo inside the machine must fail the tour.
+        if !outcome.has_output
+            && let Some(reason) = outcome.error_after("error: ")
+        {
+            return skip_trunk(tour, reason);
+        }
+        for line in outcome.stderr.lines() {
+            send(tour, &json!({ "line": line }));
+        }
+    }
+    send(tour, &json!({ "success": outcome.status.success() }));
 }
 
-fn send(input: Option<ChildStdin>, result: &Value) {
-    // If the tour has already failed, it no longer reads its input. Its exit code then reports the failure.
-    if let Some(mut input) = input {
-        let _ = write!(input, "{result}");
+/// How a virtual machine has ended.
+struct Outcome {
+    status: ExitStatus,
+    /// Whether it has printed anything to stdout.
+    has_output: bool,
+    stderr: String,
+}
+
+impl Outcome {
+    /// Returns the rest of the first line of stderr that starts with `prefix`.
+    fn error_after(&self, prefix: &str) -> Option<&str> {
+        self.stderr.lines().find_map(|line| line.strip_prefix(prefix))
     }
+}
+
+/// Runs `job`, and passes each line of its output to the tour as soon as it is printed.
+fn relay_output(job: &Job, tour: &mut ChildStdin) -> io::Result<Outcome> {
+    let mut command = vm::supervised_command(job);
+    let mut machine = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let stdout = machine.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+
+    let relay = || {
+        let mut has_output = false;
+        for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+            send(tour, &json!({ "line": line }));
+            has_output = true;
+        }
+        has_output
+    };
+    let (has_output, output) = progress::join(relay, || machine.wait_with_output());
+    let output = output?;
+    Ok(Outcome { status: output.status, has_output, stderr: String::from_utf8_lossy(&output.stderr).into_owned() })
+}
+
+fn skip_trunk(tour: &mut ChildStdin, error: &str) {
+    let notice = format!("Skipping this chapter, because the virtual machine cannot start: {}", summarize(error));
+    send(tour, &json!({ "fall_back": notice }));
+    send(tour, &json!({ "success": true }));
+}
+
+fn send(tour: &mut ChildStdin, message: &Value) {
+    // If the tour has already failed, it no longer reads its input. Its exit code then reports the failure.
+    let _ = writeln!(tour, "{message}");
 }
 
 /// Shortens an error to one line, without the log that may follow it.

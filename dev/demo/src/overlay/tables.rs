@@ -78,8 +78,8 @@ pub(super) fn neighbor_and_fdb(player: &mut Player<'_>) -> Result<(), Error> {
     )?;
     player.note("Trunkline restores entries that are deleted manually");
     player.expect_output(&inside("bridge fdb del 02:42:c0:a8:00:c8 dev vxlan0"), "the entry is deleted", &[])?;
-    player.expect_output(
-        &format!("sleep 1; {}", inside("bridge fdb show dev vxlan0")),
+    player.expect_eventually(
+        &inside("bridge fdb show dev vxlan0"),
         "the entry is restored",
         &["02:42:c0:a8:00:c8 dst 192.168.56.11"],
     )?;

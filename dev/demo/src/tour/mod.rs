@@ -4,7 +4,8 @@
 mod lan;
 mod overlay;
 mod runtime;
-pub(super) mod trunk;
+mod trunk;
+pub(super) mod trunk_vm;
 
 use std::fs;
 use std::path::PathBuf;
@@ -55,7 +56,7 @@ pub(super) struct Args {
     /// Fail if the tour has to do without Docker, or has to skip a chapter
     #[arg(long)]
     strict: bool,
-    /// Read the result of `trunkline-demo trunk` from standard input, if this kernel cannot show the trunk
+    /// Read the output of `trunkline-demo trunk` from standard input, if this kernel cannot show the trunk
     #[arg(long)]
     trunk_in_vm: bool,
     /// Do without Docker, for this reason

@@ -1,15 +1,12 @@
 //! The README's trunk: a macvlan network on one VLAN, and an ipvlan L3 network on another.
-//!
-//! Many cloud and container kernels lack ipvlan or 802.1Q. There, `cargo xtask demo` plays this chapter alone in a
-//! virtual machine while the tour starts, and passes the result to the tour's standard input.
 
 use std::io;
 
 use packet::Frame;
-use serde_json::Value;
-use testkit::{Error, Lan, TestDaemon};
+use testkit::{Error, Lan};
 
 use super::runtime::Runtime;
+use super::trunk_vm;
 use crate::macvlan::echo_request_from;
 use crate::player::{Player, no_packet_loss, print_line};
 use crate::prerequisites::KernelSupport;
@@ -21,54 +18,23 @@ const CREATE_ROUTED: &str = "docker network create -d trunkline-ipvlan --ipam-dr
     -o parent=eth0.30 -o ipvlan_mode=l3 --subnet 10.30.0.0/24 routed";
 const PING_INTERNET: &str = "docker run --rm --network routed busybox ping -c 1 1.1.1.1";
 
-/// Shows the chapter, from the virtual machine's result if `is_in_vm`.
+/// Shows the chapter, from the virtual machine's output if `is_in_vm`.
 pub(super) fn play(player: &mut Player<'_>, runtime: Runtime, lan: &Lan, is_in_vm: bool) -> Result<(), Error> {
     player.section("802.1Q trunk: macvlan on VLAN 20, and ipvlan L3 on VLAN 30");
     let Some(missing) = KernelSupport::probe()?.missing_for_trunk() else {
         return connect_vlans(player, runtime, lan);
     };
     if is_in_vm {
-        print_line(format_args!(
-            "This kernel lacks {missing}, so this chapter runs in a virtual machine, without Docker."
-        ));
-        return replay(player);
+        print_line(format_args!("This kernel lacks {missing}, so this chapter runs in a virtual machine."));
+        trunk_vm::replay(player, io::BufReader::new(io::stdin()));
+        return Ok(());
     }
     player
         .fall_back(&format!("This kernel lacks {missing}. `cargo xtask demo` runs this chapter in a virtual machine."));
     Ok(())
 }
 
-/// Plays only this chapter's commands, and returns the exit code. This is what the virtual machine runs.
-///
-/// The machine is usually emulated, where starting Docker would take longer than the whole tour.
-pub(crate) fn run_alone() -> Result<u8, Error> {
-    let lan = Lan::new()?;
-    let mut player = Player::new(vec![TestDaemon::start(&lan.host1)?]);
-    if let Err(error) = connect_vlans(&mut player, Runtime::TrunklineRun, &lan) {
-        player.record_abort(&error);
-    }
-    Ok(u8::from(player.has_failed()))
-}
-
-/// Waits for the virtual machine's result, and shows it.
-///
-/// The result is `{"output": TEXT, "success": BOOL}` of [`run_alone`], or `{"error": TEXT}` if the machine did not run.
-fn replay(player: &mut Player<'_>) -> Result<(), Error> {
-    let result: Value = serde_json::from_reader(io::stdin())
-        .map_err(|error| Error::Io { op: "read the virtual machine's result".to_owned(), source: error.into() })?;
-    if let Some(reason) = result["error"].as_str() {
-        player.fall_back(&format!("Skipping this chapter, because the virtual machine cannot start: {reason}"));
-        return Ok(());
-    }
-
-    player.replay(result["output"].as_str().unwrap_or_default());
-    if result["success"] != true {
-        player.expect("the chapter passes in the virtual machine", false);
-    }
-    Ok(())
-}
-
-fn connect_vlans(player: &mut Player<'_>, runtime: Runtime, lan: &Lan) -> Result<(), Error> {
+pub(super) fn connect_vlans(player: &mut Player<'_>, runtime: Runtime, lan: &Lan) -> Result<(), Error> {
     lan.add_vlans()?;
     let _remote = lan.add_remote_host()?;
 
