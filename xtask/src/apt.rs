@@ -192,7 +192,11 @@ pub(crate) fn private_lists(suite: &str, architecture: Architecture) -> Result<V
 
     let (main, security) = mirrors();
     let deb = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]";
-    let sources = format!("{deb} {main} {suite} main\n{deb} {security} {suite}-security main\n");
+    let mut sources = format!("{deb} {main} {suite} main\n");
+    // Only a release has a separate suite for its security updates.
+    if suite != "sid" && !suite.ends_with("-backports") {
+        sources += &format!("{deb} {security} {suite}-security main\n");
+    }
     fs::write(&list, sources).map_err(Error::file("write", &list))?;
     let Err(error) = update(&options) else { return Ok(options) };
 

@@ -52,6 +52,12 @@ enum Command {
         /// The Git revision to upgrade from
         commit: String,
     },
+    /// Run the tests that depend most on the kernel, in virtual machines with new Debian kernels
+    Kernels {
+        /// The kernel series, such as 6.12, or `newest`
+        #[arg(default_values = vm::NEW_KERNELS)]
+        series: Vec<String>,
+    },
     /// Check formatting, clippy, TypeScript, the BPF object, the workflows, documentation, licenses and crate layering
     Lint,
     /// Check the crates and npm packages for security advisories
@@ -102,6 +108,7 @@ fn main() -> ExitCode {
         Command::Install(args) => install::run(&args).map(|()| 0),
         Command::Test(args) => test::run(&args),
         Command::Upgrade { commit } => test::upgrade(&commit),
+        Command::Kernels { series } => test::kernels(&series),
         Command::Lint => lint::run().map(|()| 0),
         Command::Audit => lint::audit().map(|()| 0),
         Command::Fmt => lint::format(&[]).map(|()| 0),

@@ -32,12 +32,15 @@ impl Sandbox {
         Ok(Self { file: file.map_err(Error::io("open a network namespace"))? })
     }
 
-    /// Returns the names of the interfaces, without those that kernel modules have added.
+    /// Returns the names of the interfaces, without those that kernel modules have added. `lo` comes first, and the
+    /// others are sorted by name, because the kernel's own order differs between versions.
     pub fn link_names(&self) -> Result<Vec<String>, Error> {
         let table = self.enter(|| fs::read_to_string("/proc/thread-self/net/dev"))?;
         let table = table.map_err(Error::io("list the interfaces"))?;
         let names = table.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.trim().to_owned());
-        Ok(crate::own_links(names))
+        let mut names = crate::own_links(names);
+        names.sort_by_key(|name| (name != "lo", name.clone()));
+        Ok(names)
     }
 
     /// Sends a raw Ethernet frame on an interface in this namespace.

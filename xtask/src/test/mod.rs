@@ -161,14 +161,24 @@ fn run_without_nextest(args: &Args, error: Error) -> Result<u8, Error> {
 
 /// Runs the rolling upgrade test from `commit` to the working tree and returns the exit code.
 pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
+    run_part(vec![vec![suite::upgrade(commit)]])
+}
+
+/// Runs the kernel-sensitive tests on each of the kernel `series` and returns the exit code.
+pub(crate) fn kernels(series: &[String]) -> Result<u8, Error> {
+    run_part(series.iter().map(|kernel| vec![suite::kernel_sensitive(kernel)]).collect())
+}
+
+/// Runs one part of the extended suite, which has only system tests, and returns the exit code.
+fn run_part(queues: Vec<Vec<Suite>>) -> Result<u8, Error> {
     let started = Instant::now();
     lab::require()?;
     let nextest = NEXTEST.install()?;
-    let targets = ["--test=system".to_owned()];
+    let targets = ["--test=system".to_owned(), "--test=kernel".to_owned()];
     let runner = phase("Building the tests", || Runner::new(nextest, &targets, Tier::Full.filter()))?;
 
     let mut preparation = Preparation::default();
-    let queues = preparation.queues(&runner, vec![vec![suite::upgrade(commit)]])?;
+    let queues = preparation.queues(&runner, queues)?;
     Ok(summary::print(&run_queues(&runner, &queues, &[], started), &preparation.left_out))
 }
 
@@ -176,7 +186,7 @@ pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
 fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all("all()")?;
     let named = DEFAULT_SYSTEM_TESTS.iter().chain(tier::SLOW_TESTS).chain(suite::BPF_TESTS).chain(Need::prefixes());
-    let named = named.chain(suite::MODULE_SAMPLE).chain(&[suite::TUNNEL_TEST]);
+    let named = named.chain(suite::MODULE_SAMPLE).chain(suite::KERNEL_SENSITIVE_TESTS);
     let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
     let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }

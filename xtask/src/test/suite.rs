@@ -6,11 +6,12 @@ use std::time::UNIX_EPOCH;
 use super::Need;
 use super::upgrade::{BASELINE, build_old_version};
 use crate::error::Error;
-use crate::vm::{self, Accel, KERNELS, OLDEST_KERNEL};
+use crate::vm::{self, Accel, KERNELS, NEW_KERNELS, OLDEST_KERNEL};
 use crate::{release, rootfs};
 
 pub(super) const SYSTEM_TESTS: &str = "package(trunkline-system-tests)";
 const FULL_KERNEL: &str = "(package(trunkline-system-tests) & test(/^vm::/))";
+const DEBIAN_KERNEL: &str = "(package(trunkline-system-tests) & test(/^debian_kernel::/))";
 const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::/))";
 const KERNEL_REBOOT: &str = "(package(trunkline-system-tests) & test(/^kernel_reboot::/))";
 const ARTIFACTS: &str = "(package(trunkline-system-tests) & test(/^artifacts::/))";
@@ -33,35 +34,60 @@ const ARTIFACTS_ENV: &str = "TRUNKLINE_ARTIFACTS";
 /// Tests that take a minute or more under emulation. Similar tests run on the host, or with other drivers.
 const SLOW_IN_VM: &str = "test(/^vm::(crash|demo|docker|encryption|engine_faults|examples|multicast|route_export)::/) \
     | test(/^vm::(many_vlans|routed)::/) \
-    | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_|overlay_link_|.*_ipv6)|ipvlan::(bandwidth_|names_))/) \
-    | test(/^vm::rootless::guard_/)";
+    | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_|overlay_link_|.*_ipv6)|ipvlan::(bandwidth_|names_))/)";
 
 /// The tests that form a managed cluster in a virtual machine. An emulated CPU cannot run its daemons and etcd members
 /// within the store's timeouts, unless the guest's clock slows down with it.
 const CLUSTER_IN_VM: &str = "test(/^vm::demo::tour_/)";
 
+/// The one slow test that the default tier runs in a virtual machine anyway, because it covers ipvlan and automatic
+/// VLANs under Docker. On a busy machine, Docker's timeouts also need a clock that slows down.
+pub(super) const DOCKER_TRUNK_TEST: &str = "vm::docker::readme_networks_share_a_trunk";
+
 /// The tests that run on the oldest kernel, which lacks some features that the others need.
-const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::|policy::checksum_)/)";
+const BASIC_IN_VM: &str =
+    "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::|policy::checksum_|overlay::new_)/)";
 
 /// The tests that load the BPF program and send packets through it. Each kernel's verifier has its own limits, and the
 /// program reads private fields of `sk_buff`, so these run on every kernel series.
 pub(super) const BPF_TESTS: &[&str] = &["vm::policy::checksum_offload_cannot_", "vm::policy::connections_last_"];
 
-/// The test that loads `ipip` and `ip_gre`. It always runs in a virtual machine, because those modules would add
-/// interfaces to the real one, and to the namespaces of tests that are comparing theirs.
-pub(super) const TUNNEL_TEST: &str = "vm::policy::checksum_offload_is_checked_";
+/// The tests that a change in the kernel is most likely to break, as prefixes of their names.
+///
+/// Most are from the default tier, where they run on the reader's kernel. The proofs that attacks work are not here,
+/// because a new kernel is welcome to stop those.
+pub(super) const KERNEL_SENSITIVE_TESTS: &[&str] = &[
+    "baseline::",
+    "datapath::bridge_forwards_",
+    "debian_kernel::fake",
+    "debian_kernel::rtnl::",
+    "debian_kernel::verifier::",
+    "egress::published_ports_",
+    "encryption::datapath::cleartext_",
+    "enforcement::bypasses::",
+    "enforcement::offload::",
+    "nftables::",
+    "port_filter::",
+    "rootless::",
+    "rtnl::",
+    "vm::ipvlan::l2_endpoint_",
+    "vm::ipvlan::l3_",
+    "vm::macvlan::subinterface",
+    "vm::trunk::manual_vlan_parent_",
+    "vm::trunk::vlan_parent_is_created_",
+];
 
 /// Modules that are often loaded on other people's machines, and that change every network namespace.
 const COMMON_MODULES: &[&str] = &["sit", "ipip", "ip_gre", "ip6_tunnel", "bonding", "br_netfilter", "wireguard"];
 
-/// Quick tests of the default tier that see how the kernel is set up. They are repeated with [`COMMON_MODULES`].
+/// Quick tests that see how the kernel is set up. They are repeated with [`COMMON_MODULES`].
 pub(super) const MODULE_SAMPLE: &[&str] = &[
     "baseline::host_has_",
     "baseline::mounting_cgroups_",
     "daemon::connect_accepts_",
+    "debian_kernel::rtnl::sandbox_link_indexes_",
     "rtnl::duplicate_link_name_",
     "rtnl::link_is_created_",
-    "rtnl::sandbox_link_indexes_",
     "run::command_runs_",
 ];
 
@@ -125,9 +151,14 @@ impl Suite {
         Self::new(&format!("Linux {kernel}"), Kind::Vm(kernel.to_owned(), Accel::Auto), &filter)
     }
 
-    fn cluster_in_vm(kernel: &str) -> Self {
+    /// Returns a suite for a virtual machine whose clock keeps pace with its CPU, however slow the emulation is.
+    fn in_steady_vm(subject: &str, kernel: &str, filter: &str) -> Self {
         let kind = Kind::Vm(kernel.to_owned(), vm::steady_accelerator());
-        Self::new(&format!("cluster on Linux {kernel}"), kind, CLUSTER_IN_VM)
+        Self::new(&format!("{subject} on Linux {kernel}"), kind, filter)
+    }
+
+    fn cluster_in_vm(kernel: &str) -> Self {
+        Self::in_steady_vm("cluster", kernel, CLUSTER_IN_VM)
     }
 
     fn with_env(mut self, name: &str, value: impl ToString) -> Self {
@@ -142,12 +173,15 @@ impl Suite {
     }
 
     /// Installs the virtual machine or the runtimes that the suite as a whole needs.
-    pub(super) fn install(&self) -> Result<(), Error> {
+    pub(super) fn install(&mut self) -> Result<(), Error> {
         if matches!(self.variant, Some(Variant::LatestRuntimes)) {
             rootfs::newest()?;
         }
-        match &self.kind {
-            Kind::Vm(kernel, _) => vm::install(kernel),
+        match &mut self.kind {
+            Kind::Vm(kernel, _) => {
+                *kernel = vm::resolve_series(kernel)?;
+                vm::install(kernel)
+            }
             Kind::PowerLoss => vm::install(KERNELS[0]),
             Kind::Host(_) | Kind::Doctests => Ok(()),
         }
@@ -180,15 +214,13 @@ pub(super) enum VmTests<'a> {
 
 /// Returns the standard suites as queues that run concurrently.
 pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Suite>> {
-    let tunnel_test = format!("test(/^{TUNNEL_TEST}/)");
     let mut queues: Vec<Vec<Suite>> = match vm_tests {
-        VmTests::OnHost => {
-            let mut queue = vec![Suite::in_vm(KERNELS[0], &tunnel_test)];
-            queue.extend(bpf_on_other_kernels());
-            vec![queue]
-        }
+        VmTests::OnHost => vec![bpf_on_other_kernels()],
         VmTests::Quick => {
-            let mut queue = vec![Suite::in_vm(KERNELS[0], &format!("not ({SLOW_IN_VM})"))];
+            let mut queue = vec![
+                Suite::in_vm(KERNELS[0], &format!("not ({SLOW_IN_VM})")),
+                Suite::in_steady_vm("Docker", KERNELS[0], &format!("test(={DOCKER_TRUNK_TEST})")),
+            ];
             queue.extend(bpf_on_other_kernels());
             vec![queue]
         }
@@ -196,9 +228,11 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
             kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()"), Suite::cluster_in_vm(kernel)]).collect()
         }
     };
-    let in_vm = if matches!(vm_tests, VmTests::OnHost) { &tunnel_test } else { FULL_KERNEL };
+    queues[0].push(Suite::in_steady_vm("kernel details", KERNELS[0], DEBIAN_KERNEL));
+
+    let in_vm = if matches!(vm_tests, VmTests::OnHost) { "none()" } else { FULL_KERNEL };
     let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {LONG} | {ARTIFACTS}");
-    let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
+    let on_host = format!("not ({in_vm} | {DEBIAN_KERNEL} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
     queues.push(host);
@@ -212,7 +246,13 @@ pub(super) fn with_common_modules() -> Suite {
     Suite { modules: COMMON_MODULES, ignores_tier: true, ..suite }
 }
 
-/// Returns a short suite for the oldest kernel series, and one for the newest.
+/// Returns the suite that runs [`KERNEL_SENSITIVE_TESTS`] on a kernel series.
+pub(super) fn kernel_sensitive(kernel: &str) -> Suite {
+    let filter = format!("{SYSTEM_TESTS} & test(/^({})/)", KERNEL_SENSITIVE_TESTS.join("|"));
+    Suite::in_steady_vm("sensitive tests", kernel, &filter)
+}
+
+/// Returns a short suite for the oldest kernel series, and one for that of Debian 13.
 fn bpf_on_other_kernels() -> Vec<Suite> {
     let filter = format!("test(/^({})/)", BPF_TESTS.join("|"));
     vec![Suite::in_vm(OLDEST_KERNEL, &filter), Suite::in_vm(KERNELS[1], &filter)]
@@ -249,6 +289,7 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
         Suite { variant: Some(Variant::Release), ..Suite::new("artifacts", Kind::Host("extended"), ARTIFACTS) },
         reboot.with_env("TRUNKLINE_QEMU_CPU", vm::steady_cpu()),
     ]);
+    queues.push(NEW_KERNELS.map(kernel_sensitive).into());
     let differential =
         |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");
     let mut runtimes = vec![differential("differential")];

@@ -1,21 +1,24 @@
 //! Divides the standard tests into the default tier and the rest, and names those that are too slow for CI.
 
-use super::suite::SYSTEM_TESTS;
+use super::suite::{DOCKER_TRUNK_TEST, SYSTEM_TESTS};
 
 /// The system tests of the default tier, as prefixes of their names. Each must match a test.
 ///
 /// They cover every driver, runtime and store, one test of each feature, and a reboot. None may need npm.
+///
+/// They run on the reader's kernel, so they may fail only if Trunkline fails there. An assertion about a weakness, an
+/// undocumented detail or an internal figure of the kernel belongs in `debian_kernel::` instead.
 pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     // The test hosts themselves.
     "baseline::",
     // The kernel and store crates.
-    "fake::",
     "port_filter::",
     "rtnl::",
     "consul::",
     "etcd::",
     // macvlan, ipvlan and VLAN trunks.
     "vm::demo::lan_demo_",
+    DOCKER_TRUNK_TEST,
     "vm::ipvlan::l2_endpoint_",
     "vm::ipvlan::l3_",
     "vm::macvlan::multi_subnet_with_parent",

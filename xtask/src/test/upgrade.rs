@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::{cargo, process, progress};
 
 /// The commit that the extended suite upgrades from.
-pub(super) const BASELINE: &str = "ce97bb40";
+pub(super) const BASELINE: &str = "a7fa7fa7";
 
 /// Builds the `trunkline` binary of `commit` below the target directory and returns its path.
 pub(super) fn build_old_version(commit: &str) -> Result<PathBuf, Error> {

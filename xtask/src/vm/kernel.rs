@@ -12,6 +12,12 @@ use crate::{apt, process};
 /// The Debian release that ships each kernel series, used if the host's package lists lack the series.
 const RELEASES: [(&str, &str); 3] = [("5.10", "bullseye"), ("6.1", "bookworm"), ("6.12", "trixie")];
 
+/// The suites that have the later series. Debian drops a series from them some time after the next one has arrived.
+const NEW_SUITES: [&str; 2] = ["trixie-backports", "sid"];
+
+/// The name for whichever series is the newest in [`NEW_SUITES`].
+pub(super) const NEWEST: &str = "newest";
+
 /// An unpacked kernel.
 pub(super) struct Kernel {
     dir: PathBuf,
@@ -23,7 +29,9 @@ impl Kernel {
     /// Returns the cached kernel of a series, or downloads the newest one.
     pub(super) fn prepare(series: &str) -> Result<Kernel, Error> {
         if series.is_empty() || !series.chars().all(|c| c.is_ascii_digit() || c == '.') {
-            return Err(Error::Usage(format!("invalid kernel {series:?}: expected a series such as 6.12")));
+            return Err(Error::Usage(format!(
+                "invalid kernel {series:?}: expected a series such as 6.12, or {NEWEST}"
+            )));
         }
         let cache = apt::cache()?;
         let dir = cache.join(format!("kernel-{series}"));
@@ -43,7 +51,9 @@ impl Kernel {
 
     /// Returns the path of the compressed kernel image.
     pub(super) fn image(&self) -> PathBuf {
-        self.dir.join(format!("boot/vmlinuz-{}", self.release))
+        // Newer packages keep it next to the modules.
+        let with_modules = self.modules().join(&self.release).join("vmlinuz");
+        if with_modules.is_file() { with_modules } else { self.dir.join(format!("boot/vmlinuz-{}", self.release)) }
     }
 
     /// Returns the path of the unpacked `lib/modules` directory.
@@ -61,19 +71,32 @@ impl Kernel {
     }
 }
 
+/// Returns the series that `name` stands for, which is `name` itself unless it is [`NEWEST`].
+pub(crate) fn resolve_series(name: &str) -> Result<String, Error> {
+    if name != NEWEST {
+        return Ok(name.to_owned());
+    }
+
+    let mut versions = Vec::new();
+    for suite in NEW_SUITES {
+        let options = apt::private_lists(suite, Architecture::Amd64)?;
+        let images = apt::search(&options, "^linux-image-[0-9][^ ]*-cloud-amd64$")?;
+        versions.extend(images.iter().map(|package| apt::version_key(package)));
+    }
+    match versions.iter().max().map(Vec::as_slice) {
+        Some([major, minor, ..]) => Ok(format!("{major}.{minor}")),
+        _ => Err(not_offered(name, &NEW_SUITES)),
+    }
+}
+
+fn not_offered(series: &str, suites: &[&str]) -> Error {
+    let reason = format!("Debian does not offer it in {}", suites.join(" or "));
+    Error::NoKernel { series: series.to_owned(), reason }
+}
+
 /// Downloads and unpacks the series' newest kernel into `scratch/root`.
 fn fetch(series: &str, scratch: &Path) -> Result<(), Error> {
-    if !download_from(&[], series, scratch)? {
-        // The package lists may be missing or stale. Only root can update them; other users fall back to private lists.
-        let renewed = process::is_root() && apt::update(&[]).is_ok() && download_from(&[], series, scratch)?;
-        if !renewed {
-            let options = private_lists(series)?;
-            if !download_from(&options, series, scratch)? {
-                let reason = "it is in neither this Debian release nor the release that shipped it".to_owned();
-                return Err(Error::NoKernel { series: series.to_owned(), reason });
-            }
-        }
-    }
+    download(series, scratch)?;
     let root = scratch.join("root");
     fs::create_dir(&root).map_err(Error::file("create", &root))?;
     unpack(scratch, &root)?;
@@ -81,33 +104,64 @@ fn fetch(series: &str, scratch: &Path) -> Result<(), Error> {
     process::run(process::command("depmod").arg("-b").arg(&root).arg(&release))
 }
 
-/// Downloads the newest available package of the series. Returns `false` if none is available.
+/// Downloads the packages of the series' newest kernel into `dir`, from this machine's release if that has them.
+fn download(series: &str, dir: &Path) -> Result<(), Error> {
+    if download_from(&[], series, dir)? {
+        return Ok(());
+    }
+    // The package lists may be missing or stale. Only root can update them; other users fall back to private lists.
+    if process::is_root() && apt::update(&[]).is_ok() && download_from(&[], series, dir)? {
+        return Ok(());
+    }
+
+    let suites = match RELEASES.iter().find(|(known, _)| *known == series) {
+        Some((_, release)) => vec![*release],
+        None => NEW_SUITES.to_vec(),
+    };
+    for suite in &suites {
+        if download_from(&apt::private_lists(suite, Architecture::Amd64)?, series, dir)? {
+            return Ok(());
+        }
+    }
+    Err(not_offered(series, &suites))
+}
+
+/// Downloads the newest available kernel of the series. Returns `false` if none is available.
 fn download_from(options: &[String], series: &str, dir: &Path) -> Result<bool, Error> {
-    let pattern = format!("^linux-image-{}\\.[^ ]*-cloud-amd64(-unsigned)?$", series.replace('.', "\\."));
-    let mut packages = apt::search(options, &pattern)?;
-    packages.sort_by_key(|package| std::cmp::Reverse(apt::version_key(package)));
+    let pattern = format!("^linux-(image|binary)-{}\\.[^ ]*-cloud-amd64(-unsigned)?$", series.replace('.', "\\."));
+    let offered = apt::search(options, &pattern)?;
+    let mut images: Vec<&String> = offered.iter().filter(|package| package.starts_with("linux-image-")).collect();
+    images.sort_by_key(|package| std::cmp::Reverse(apt::version_key(package)));
+
     // Lists can name packages that the mirror no longer has, as they do after a release's security support ends.
-    let is_downloaded = |package: &String| {
-        eprintln!("+ apt-get download {package}");
-        apt::download(options, package, dir).is_ok()
-    };
-    Ok(packages.iter().any(is_downloaded))
+    for image in images {
+        let packages = contents_of(image, &offered);
+        eprintln!("+ apt-get download {}", packages.join(" "));
+        if packages.iter().all(|package| apt::download(options, package, dir).is_ok()) {
+            return Ok(true);
+        }
+        // Half of this kernel must not be unpacked together with the next one.
+        fs::remove_dir_all(dir).and_then(|()| fs::create_dir(dir)).map_err(Error::file("empty", dir))?;
+    }
+    Ok(false)
 }
 
-/// Returns apt options for private package lists of the release that ships `series`.
-fn private_lists(series: &str) -> Result<Vec<String>, Error> {
-    let Some((_, suite)) = RELEASES.iter().find(|(known, _)| *known == series) else {
-        let reason = "it is not in this machine's package lists".to_owned();
-        return Err(Error::NoKernel { series: series.to_owned(), reason });
-    };
-    apt::private_lists(suite, Architecture::Amd64)
+/// Returns the packages with the files of the package `image`. Since Linux 6.19, that only depends on three others.
+fn contents_of(image: &str, offered: &[String]) -> Vec<String> {
+    let binary = image.replacen("linux-image-", "linux-binary-", 1);
+    if offered.contains(&binary) {
+        let part = |prefix| image.replacen("linux-image-", prefix, 1);
+        vec![part("linux-modules-"), part("linux-base-"), binary]
+    } else {
+        vec![image.to_owned()]
+    }
 }
 
-/// Extracts the kernel image and modules from the package in `dir`. Decompresses the modules so that guests need not.
+/// Extracts the kernel image and modules from the packages in `dir`, and decompresses the modules for the guests.
 fn unpack(dir: &Path, root: &Path) -> Result<(), Error> {
     let script = r#"
         set -e -o pipefail
-        dpkg --fsys-tarfile "$1"/*.deb | tar -x -C "$2"
+        for package in "$1"/*.deb; do dpkg --fsys-tarfile "$package" | tar -x -C "$2"; done
         [ -d "$2/lib/modules" ] || { mkdir -p "$2/lib"; mv "$2/usr/lib/modules" "$2/lib/"; }
         rm -rf "$2/usr" "$2/etc"
         find "$2/lib/modules" -name '*.ko.xz' -print0 | xargs -0 -r -n64 xz -d

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(crate) use guest::Output;
+pub(crate) use kernel::resolve_series;
 pub(crate) use qemu::{steady_accelerator, steady_cpu};
 
 use crate::error::Error;
@@ -24,6 +25,9 @@ use crate::{lab, probe, process, setup, sudo, supervisor};
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
+
+/// The kernel series with which the extended suite looks ahead. Linux 6.18 has the most expensive BPF verifier so far.
+pub(crate) const NEW_KERNELS: [&str; 2] = ["6.18", kernel::NEWEST];
 
 /// The oldest supported kernel series.
 pub(crate) const OLDEST_KERNEL: &str = "5.10";
@@ -49,7 +53,7 @@ pub(crate) enum Accel {
 /// The arguments of `cargo xtask vm`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Debian cloud kernel series
+    /// Debian cloud kernel series, such as 6.18, or `newest`
     #[arg(long, value_name = "SERIES", default_value = KERNELS[0])]
     kernel: String,
     /// Share a directory read-write
@@ -135,7 +139,7 @@ impl Job {
 /// Runs the requested command in a virtual machine and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
-    let mut job = Job::new(&args.kernel, &directory, lab::wrap(args.command.clone())?);
+    let mut job = Job::new(&resolve_series(&args.kernel)?, &directory, lab::wrap(args.command.clone())?);
     for dir in &args.rw {
         if !dir.is_dir() {
             return Err(Error::Usage(format!("--rw {}: no such directory", dir.display())));

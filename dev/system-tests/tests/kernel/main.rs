@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
-mod fake;
+mod debian_kernel;
 mod firewall_trace;
 mod fixture;
 mod nat;

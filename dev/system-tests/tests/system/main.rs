@@ -20,6 +20,7 @@ mod container_names;
 mod crash;
 mod daemon;
 mod datapath;
+mod debian_kernel;
 mod demo;
 mod dhcp;
 mod diagnosis;

@@ -125,7 +125,7 @@ fn every_damage_to_every_table_is_reported_and_repaired() {
 }
 
 #[test]
-fn edited_saved_ruleset_and_catch_all_element_are_repaired() {
+fn edited_saved_ruleset_is_repaired() {
     with_all_tables(|lab, host, _| {
         let nft: Nft<'_> = &|it| nft_in(host, it);
         let table = "inet trunkline-host-access";
@@ -135,8 +135,14 @@ fn edited_saved_ruleset_and_catch_all_element_are_repaired() {
         let edited = saved.replace("4789", "4788");
         assert_ne!(edited, saved);
         host.run("nft", [format!("delete table {table}\n{edited}")]).unwrap();
-        until!(contents(nft, table) == intact);
+        until!(contents(nft, table) == intact && lab.cli(0, "check").success());
+    });
+}
 
+/// Needs a kernel that has catch-all elements, which are new in Linux 5.13.
+pub(crate) fn assert_catch_all_element_is_removed() {
+    with_all_tables(|lab, host, _| {
+        let nft: Nft<'_> = &|it| nft_in(host, it);
         let table = "inet trunkline-vxlan";
         let intact = contents(nft, table);
         assert_eq!(nft(&format!("add element {table} members4 {{ * }}")), "");

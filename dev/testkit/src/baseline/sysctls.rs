@@ -6,7 +6,35 @@
 use std::path::Path;
 use std::{fs, io};
 
-/// The settings in `ipv4/conf` that are not 0.
+/// The settings in `ipv4/conf` that are 0. Those that a newer kernel adds keep their value, because 0 may be wrong.
+const IPV4_INTERFACE_OFF: &[&str] = &[
+    "accept_local",
+    "accept_source_route",
+    "arp_accept",
+    "arp_announce",
+    "arp_filter",
+    "arp_ignore",
+    "arp_notify",
+    "bc_forwarding",
+    "bootp_relay",
+    "disable_policy",
+    "disable_xfrm",
+    "drop_gratuitous_arp",
+    "drop_unicast_in_l2_multicast",
+    "force_igmp_version",
+    "forwarding",
+    "ignore_routes_with_linkdown",
+    "log_martians",
+    "medium_id",
+    "promote_secondaries",
+    "proxy_arp",
+    "proxy_arp_pvlan",
+    "route_localnet",
+    "src_valid_mark",
+    "tag",
+];
+
+/// The settings in `ipv4/conf` that are not 0. Older kernels lack some of them.
 const IPV4_INTERFACE: &[(&str, &str)] = &[
     // The kernel's defaults (net/ipv4/devinet.c).
     ("accept_redirects", "1"),
@@ -37,14 +65,14 @@ pub(crate) fn apply() -> io::Result<()> {
     set(&net.join("ipv4/ip_forward"), "0")?;
 
     for scope in ["all", "default", "lo"] {
-        for entry in fs::read_dir(net.join("ipv4/conf").join(scope))? {
-            let entry = entry?;
-            // This one is read-only.
-            if entry.file_name() == "mc_forwarding" {
-                continue;
+        let ipv4 = net.join("ipv4/conf").join(scope);
+        for name in IPV4_INTERFACE_OFF {
+            set(&ipv4.join(name), "0")?;
+        }
+        for (name, value) in IPV4_INTERFACE {
+            if ipv4.join(name).exists() {
+                set(&ipv4.join(name), value)?;
             }
-            let listed = IPV4_INTERFACE.iter().find(|(name, _)| entry.file_name() == *name);
-            set(&entry.path(), listed.map_or("0", |(_, value)| value))?;
         }
 
         // A kernel that booted with `ipv6.disable=1` has no such directory.

@@ -4,7 +4,6 @@ mod flows;
 mod frames;
 mod policies;
 mod sources;
-mod verifier;
 
 use std::net::IpAddr;
 use std::sync::Arc;

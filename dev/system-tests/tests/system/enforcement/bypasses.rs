@@ -1,4 +1,6 @@
 //! Tries every known way around a policy. Each attempt must succeed before the policy exists, and fail afterward.
+//!
+//! A stricter kernel may drop a crafted frame by itself, so those have to succeed only on Debian's kernel.
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
@@ -6,20 +8,29 @@ use testkit::{Host, Sandbox};
 
 use super::frames::{PRIORITY_TAG, assert_false_replies_are_dropped, send_frame, udp};
 use super::lab::{Inbox, Lab, PORT, address_of, at, ip, named, send};
+use crate::fixtures::test_kernel::TestKernel;
 
-/// A way to deliver a payload, and its name.
-type Attempt<'a> = (String, Box<dyn Fn(&[u8]) + 'a>);
+/// A way to deliver a payload.
+struct Attempt<'a> {
+    name: String,
+    /// Whether it builds its own frame instead of using an ordinary socket.
+    is_crafted: bool,
+    send: Sender<'a>,
+}
+
+type Sender<'a> = Box<dyn Fn(&[u8]) + 'a>;
 
 /// An EtherType for local experiments (IEEE 802, clause 9.2.3).
 const NOT_IP: u16 = 0x88b6;
 
 fn by_socket<'a>(name: &str, from: &'a Host, to: SocketAddr) -> Attempt<'a> {
-    (format!("{name} from {} to {to}", from.name()), Box::new(move |payload| send(from, to, payload)))
+    let send = move |payload: &[u8]| send(from, to, payload);
+    Attempt { name: format!("{name} from {} to {to}", from.name()), is_crafted: false, send: Box::new(send) }
 }
 
 fn fragmented<'a>(from: &'a Host, to: SocketAddr) -> Attempt<'a> {
     let send = move |payload: &[u8]| send(from, to, &[payload, &[b' '; 4000]].concat());
-    (format!("fragments from {} to {to}", from.name()), Box::new(send))
+    Attempt { name: format!("fragments from {} to {to}", from.name()), is_crafted: false, send: Box::new(send) }
 }
 
 /// Sends a frame to the overlay interface of `to`, with any source and destination address.
@@ -27,7 +38,7 @@ fn by_frame<'a>(name: &str, from: &'a Host, to: &Host, tags: &'a [u8], addresses
     let mac = to.mac("eth0").unwrap();
     let [source, destination] = addresses.map(|address| address.parse().unwrap());
     let send = move |payload: &[u8]| send_frame(from, mac, tags, &udp(source, destination, payload));
-    (format!("{name} from {} to {destination}", from.name()), Box::new(send))
+    Attempt { name: format!("{name} from {} to {destination}", from.name()), is_crafted: true, send: Box::new(send) }
 }
 
 /// Returns the socket address of a link-local IPv6 address on a link of `host`.
@@ -41,14 +52,19 @@ fn link_local(host: &Host, link: &str) -> IpAddr {
     address_of(host, link, "to fe80::/10 -tentative")
 }
 
-fn assert_all_arrive(inbox: &Inbox, attempts: &[Attempt<'_>]) {
-    for (name, send) in attempts {
-        inbox.wait_for(name, || send(name.as_bytes()));
+/// Waits until each attempt has succeeded, and returns the other names that have arrived in the meantime.
+fn assert_all_arrive(kernel: TestKernel, inbox: &Inbox, attempts: &[Attempt<'_>]) -> Vec<String> {
+    let mut others = Vec::new();
+    for Attempt { name, is_crafted, send } in attempts {
+        if !is_crafted || kernel == TestKernel::Debian {
+            others.extend(inbox.wait_for(name, || send(name.as_bytes())));
+        }
     }
+    others
 }
 
 fn try_all(attempts: &[Attempt<'_>]) {
-    for (name, send) in attempts {
+    for Attempt { name, send, .. } in attempts {
         send(format!("bypass: {name}").as_bytes());
     }
 }
@@ -116,8 +132,7 @@ fn send_other_protocol(from: &Host, to: &Host, length: usize) {
     send_frame(from, to.mac("eth0").unwrap(), &[], &[&NOT_IP.to_be_bytes()[..], &vec![0; length - 14]].concat());
 }
 
-#[test]
-fn ingress_rules_cannot_be_bypassed() {
+pub(crate) fn assert_ingress_rules_cannot_be_bypassed(kernel: TestKernel) {
     Lab::run(2, "", |lab| {
         let db = Host::new("db").unwrap();
         lab.connect(0, &db, (9, 10), &format!("--publish 8080:{PORT}/udp"));
@@ -134,9 +149,11 @@ fn ingress_rules_cannot_be_bypassed() {
         for address in ["10.9.0.10", "fd09::10"] {
             attempts.extend([by_socket("gateway", &routed, at(address)), fragmented(&routed, at(address))]);
         }
-        assert_all_arrive(&inbox, &attempts);
-        send_other_protocol(&near, &db, 100);
-        capture.wait_for(|frame| frame.ethertype == NOT_IP).unwrap();
+        assert_all_arrive(kernel, &inbox, &attempts);
+        if kernel == TestKernel::Debian {
+            send_other_protocol(&near, &db, 100);
+            capture.wait_for(|frame| frame.ethertype == NOT_IP).unwrap();
+        }
 
         let from_store = "{from: [{ipBlock: {cidr: 192.168.56.5/32}}]}";
         let ports = format!("ports: [{{protocol: UDP, port: {PORT}}}]");
@@ -152,15 +169,12 @@ fn ingress_rules_cannot_be_bypassed() {
         // The same kinds of packets pass if a rule allows them.
         let mut allowed = on_the_overlay(&web, 14, &db);
         allowed.push(by_socket("published port", &lab.underlay.store, "192.168.56.11:8080".parse().unwrap()));
-        for (name, send) in &allowed {
-            assert_no_bypass(inbox.wait_for(name, || send(name.as_bytes())));
-        }
+        assert_no_bypass(assert_all_arrive(kernel, &inbox, &allowed));
         assert_eq!(capture.count(|frame| frame.ethertype == NOT_IP && frame.length == 200), 0);
     });
 }
 
-#[test]
-fn egress_rules_cannot_be_bypassed() {
+pub(crate) fn assert_egress_rules_cannot_be_bypassed(kernel: TestKernel) {
     Lab::run(1, "", |lab| {
         let other = lab.container(0, "other", (9, 10));
         let web = lab.container(0, "web", (9, 11));
@@ -187,7 +201,7 @@ fn egress_rules_cannot_be_bypassed() {
             (resolver, to_host.map(|address| by_socket("host", &web, address)).into()),
         ];
         for (inbox, attempts) in &targets {
-            assert_all_arrive(inbox, attempts);
+            assert_all_arrive(kernel, inbox, attempts);
         }
 
         let allowed = "{ipBlock: {cidr: 192.168.56.0/24, except: [192.168.56.5/32, 192.168.56.11/32]}}";
@@ -210,4 +224,14 @@ fn egress_rules_cannot_be_bypassed() {
             sandbox.send("eth1", &[&macs[..], packet].concat()).unwrap();
         });
     });
+}
+
+#[test]
+fn ingress_rules_cannot_be_bypassed() {
+    assert_ingress_rules_cannot_be_bypassed(TestKernel::Any);
+}
+
+#[test]
+fn egress_rules_cannot_be_bypassed() {
+    assert_egress_rules_cannot_be_bypassed(TestKernel::Any);
 }

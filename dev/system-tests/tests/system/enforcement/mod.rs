@@ -1,6 +1,6 @@
 //! Tests the enforcement of network policies on overlays and their egress, with real packets.
 
-mod bypasses;
+pub(crate) mod bypasses;
 pub(crate) mod frames;
 pub(crate) mod lab;
 pub(crate) mod lifecycle;

@@ -9,6 +9,7 @@ use testkit::{Host, Ping, until};
 use super::lab::{Inbox, Lab, at, ip};
 use crate::fixtures::cluster::assert_no_packet_loss;
 use crate::fixtures::offload::{self, Decoy, Forgery};
+use crate::fixtures::test_kernel::TestKernel;
 
 /// Runs `test` with the container `web`, and with a VTEP that has the addresses 10.9.0.9 and fd09::9.
 fn with_remote_peer(test: impl FnOnce(&Lab<'_>, &Host, &Host)) {
@@ -23,35 +24,35 @@ fn with_remote_peer(test: impl FnOnce(&Lab<'_>, &Host, &Host)) {
 }
 
 /// Sends `length` bytes from `web` to the peer's [`Inbox`], and completes a round trip on the same path.
-fn forge(web: &Host, peer: &Host, from: &str, decoy: Decoy, length: usize) {
+fn forge(kernel: TestKernel, web: &Host, peer: &Host, from: &str, decoy: Decoy, length: usize) {
     let to = if from.contains(':') { "fd09::9" } else { "10.9.0.9" };
     let payload = &vec![b'x'; length];
     let next_hop = peer.mac("vx").unwrap();
     let forgery = Forgery { link: "eth0", next_hop, from: from.parse().unwrap(), to: at(to), decoy, payload };
-    web.run("sh", ["-ec", &forgery.send()]).unwrap();
+    kernel.assert_attack_ran(&web.output("sh", ["-ec", &forgery.send()]).unwrap());
     until!(peer.output("ping", ["-c", "1", "-W", "5", "10.9.0.10"]).unwrap().success());
 }
 
-/// Needs a kernel that lets a packet socket place a checksum in the IP header.
-pub(crate) fn assert_source_cannot_be_replaced() {
+/// Asserts that a checksum in the IP header cannot give a packet another container's address.
+pub(crate) fn assert_source_cannot_be_replaced(kernel: TestKernel) {
     with_remote_peer(|_, web, peer| {
         let inbox = Inbox::new(peer);
-        forge(web, peer, "10.9.0.12", Decoy::Source(10), 2);
-        forge(web, peer, "fd09::12", Decoy::Source(0x10), 2);
+        forge(kernel, web, peer, "10.9.0.12", Decoy::Source(10), 2);
+        forge(kernel, web, peer, "fd09::12", Decoy::Source(0x10), 2);
         assert_eq!(inbox.take(), [""; 0]);
     });
 }
 
-#[test]
-fn port_cannot_be_replaced_after_updates() {
+/// Asserts that a checksum cannot take a packet past a policy, also after updates of the network.
+pub(crate) fn assert_port_cannot_be_replaced(kernel: TestKernel) {
     with_remote_peer(|lab, web, peer| {
         let inbox = Inbox::new(peer);
         lab.apply("web", "policyTypes: [Egress], egress: [{ports: [{protocol: UDP, port: 53}]}]");
 
         // The IPv4 packet fills the MTU.
         let assert_stopped = |mtu: usize| {
-            forge(web, peer, "10.9.0.10", Decoy::Port(53), mtu - 30);
-            forge(web, peer, "fd09::10", Decoy::Port(53), 2);
+            forge(kernel, web, peer, "10.9.0.10", Decoy::Port(53), mtu - 30);
+            forge(kernel, web, peer, "fd09::10", Decoy::Port(53), 2);
             assert_eq!(inbox.take(), [""; 0]);
         };
         assert_stopped(1300);
@@ -62,13 +63,20 @@ fn port_cannot_be_replaced_after_updates() {
         assert_stopped(1400);
 
         // Without the port filter, the same frame passes the policy. The daemon may restore the filter at any time.
-        until!({
-            lab.inside(0, "net", "nft delete table bridge trunkline");
-            lab.inside(0, "net", "tc qdisc del dev veth0 clsact");
-            forge(web, peer, "10.9.0.10", Decoy::Port(53), 2);
-            !inbox.take().is_empty()
-        });
+        if kernel == TestKernel::Debian {
+            until!({
+                lab.inside(0, "net", "nft delete table bridge trunkline");
+                lab.inside(0, "net", "tc qdisc del dev veth0 clsact");
+                forge(kernel, web, peer, "10.9.0.10", Decoy::Port(53), 2);
+                !inbox.take().is_empty()
+            });
+        }
     });
+}
+
+#[test]
+fn port_cannot_be_replaced_after_updates() {
+    assert_port_cannot_be_replaced(TestKernel::Any);
 }
 
 /// Uploads enough data from `client` to `address` on `server` that segmentation offload must be used.
@@ -116,7 +124,7 @@ pub(crate) fn assert_sctp_batches_arrive() {
 }
 
 /// Asserts that ordinary traffic keeps its offloads, and that a forged frame neither passes the filter nor skips it.
-fn assert_only_honest_offloads_pass(web: &Host, db: &Host) {
+fn assert_only_honest_offloads_pass(kernel: TestKernel, web: &Host, db: &Host) {
     for address in ["10.9.0.11", "fd09::11"] {
         assert_large_frames_arrive(web, db, address);
     }
@@ -129,7 +137,7 @@ s.sendto(b'abc', ('10.9.0.11', 5000))";
     let from = [10, 9, 0, 10].into();
     let forgery = Forgery { link: "eth0", next_hop, from, to: at("10.9.0.11"), decoy: Decoy::Port(53), payload: b"xx" };
     for command in [forgery.send(), forgery.send_past_tc()] {
-        web.run("sh", ["-ec", &command]).unwrap();
+        kernel.assert_attack_ran(&web.output("sh", ["-ec", &command]).unwrap());
     }
     web.run("python3", ["-c", batch]).unwrap();
     let mut received = Vec::new();
@@ -138,7 +146,6 @@ s.sendto(b'abc', ('10.9.0.11', 5000))";
         received == ["a", "b", "c"]
     });
 
-    // Nothing writes the checksum within a host, so a forged frame would still have its decoy.
     let count = |port| {
         capture.count(|frame| {
             let packet::Payload::Ip(datagram) = &frame.payload else { return false };
@@ -146,14 +153,19 @@ s.sendto(b'abc', ('10.9.0.11', 5000))";
         })
     };
     until!(count(5000) > 0);
-    assert_eq!(count(53), 0);
+
+    // Nothing writes the checksum within a host, so a forged frame would still have its decoy. However, a kernel that
+    // corrects the checksum's position makes the frame an honest one for that port.
+    if kernel == TestKernel::Debian {
+        assert_eq!(count(53), 0);
+    }
 }
 
 /// Runs the port filter with the kernel's BTF, and then replaces it with the version for a kernel that has none.
 ///
 /// The overlay is created with `flags`. Each of the `tunnels` is a link type, with which the containers build a
 /// tunnel of their own.
-pub(crate) fn assert_filter_works_with_and_without_btf(flags: &str, tunnels: &[&str]) {
+pub(crate) fn assert_filter_works_with_and_without_btf(kernel: TestKernel, flags: &str, tunnels: &[&str]) {
     Lab::run_standalone(flags, |lab| {
         let web = lab.container(0, "web", (9, 10));
         let db = lab.container(0, "db", (9, 11));
@@ -164,7 +176,7 @@ pub(crate) fn assert_filter_works_with_and_without_btf(flags: &str, tunnels: &[&
             }
             assert_large_frames_arrive(&web, &db, &format!("172.30.{n}.11"));
         }
-        assert_only_honest_offloads_pass(&web, &db);
+        assert_only_honest_offloads_pass(kernel, &web, &db);
 
         let filter = |lab: &Lab<'_>| lab.inside(0, "net", "tc filter show dev veth0 ingress").stdout;
         let before = filter(lab);
@@ -175,7 +187,7 @@ pub(crate) fn assert_filter_works_with_and_without_btf(flags: &str, tunnels: &[&
         lab.daemons[0].launch().unwrap();
         until!(filter(lab) != before && lab.cli(0, "check").success());
         assert_no_packet_loss(stream);
-        assert_only_honest_offloads_pass(&web, &db);
+        assert_only_honest_offloads_pass(kernel, &web, &db);
 
         // A port without its filter is closed until the daemon repairs it.
         let netns = format!("--net={}", lab.ok(0, "network inspect -f {{.netns}} net"));
@@ -190,5 +202,5 @@ pub(crate) fn assert_filter_works_with_and_without_btf(flags: &str, tunnels: &[&
 
 #[test]
 fn filter_works_with_and_without_btf() {
-    assert_filter_works_with_and_without_btf("", &["vxlan id 5 dstport 8472"]);
+    assert_filter_works_with_and_without_btf(TestKernel::Any, "", &["vxlan id 5 dstport 8472"]);
 }

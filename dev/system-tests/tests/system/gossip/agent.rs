@@ -50,8 +50,11 @@ fn local_users_cannot_control_it() {
         assert!(output.to_string().contains("Authentication required"), "{output}");
     }
     let found = as_user(&format!("sh -c 'cat serf.json /proc/{pid}/cmdline /proc/{pid}/environ'"));
-    assert!(found.stdout.contains("serf.json"), "{found}");
     assert!(!found.stdout.contains(key), "{found}");
+    // Most machines show every user the command line, even if this one mounts /proc with `hidepid`.
+    let command_line = daemon.shell(&format!("cat /proc/{pid}/cmdline")).unwrap();
+    assert!(command_line.stdout.contains("serf.json"), "{command_line}");
+    assert!(!command_line.stdout.contains(key), "{command_line}");
     // Whoever can open the directory can take the lock that tells whether the agent runs.
     assert!(as_user("ls .").stderr.contains("Permission denied"));
 

@@ -11,6 +11,7 @@ use testkit::{Capture, Host, Sandbox, until};
 use super::lab::{ALICE, HOST, Lab, ROUTER, User, owner};
 use crate::enforcement::frames::checksum;
 use crate::fixtures::offload::{self, Decoy, Forgery};
+use crate::fixtures::test_kernel::TestKernel;
 use crate::fixtures::testbed::connects;
 
 const OWN: Ipv4Addr = Ipv4Addr::new(192, 168, 56, 200);
@@ -124,7 +125,7 @@ impl Attacker<'_> {
     }
 
     /// Has checksum offload change a packet's port after a filter could have read it.
-    fn rewrite_after_the_filter(&self) {
+    fn rewrite_after_the_filter(&self, kernel: TestKernel) {
         let Lab { host, router, .. } = *self.lab;
         offload::act_as_nic(host);
         let client = router.enter(|| UdpSocket::bind("0.0.0.0:68")).unwrap().unwrap();
@@ -140,7 +141,7 @@ impl Attacker<'_> {
             payload: b"xx",
         };
         for (attack, command) in [("checksum offload", forgery.send()), ("an ifb device", forgery.send_past_tc())] {
-            assert!(self.run(&command));
+            kernel.assert_attack_ran(&self.user.shell(host, &command));
             self.wait_for_delivery();
             self.expect(attack, || client.recv(&mut [0; 2]).is_ok());
         }
@@ -193,13 +194,17 @@ impl Attacker<'_> {
     }
 }
 
-/// Runs each attack with a macvlan interface, to show that it works, and then through a guard.
-pub(crate) fn assert_guard_stops_attacks() {
+/// Runs each attack through a guard. On Debian's kernel, it first shows that they all work with a macvlan interface.
+pub(crate) fn assert_guard_stops_attacks(kernel: TestKernel) {
+    let rounds: &[bool] = match kernel {
+        TestKernel::Any => &[true],
+        TestKernel::Debian => &[false, true],
+    };
     Lab::run(|lab| {
         let lab = &*lab;
         let victim = lab.user(0);
         lab.trunkline(&format!("network connect --ip {VICTIM} lan {}", victim.pid()));
-        for is_guarded in [false, true] {
+        for &is_guarded in rounds {
             let user = lab.user(ALICE);
             if is_guarded {
                 user.connect("lan", "web", |it| it.endpoint.add_static_addresses([OWN.into(), OWN6.into()])).unwrap();
@@ -212,7 +217,7 @@ pub(crate) fn assert_guard_stops_attacks() {
             attacker.wait_for_delivery();
             until!(attacker.user.netns().enter(|| connects(VICTIM.into(), ATTEMPT)).unwrap());
             attacker.forge_frames();
-            attacker.rewrite_after_the_filter();
+            attacker.rewrite_after_the_filter(kernel);
             assert!(attacker.run("ip address add 192.168.56.77/24 dev eth0"));
             attacker.expect("an unassigned address", || {
                 lab.router.enter(|| connects([192, 168, 56, 77].into(), ATTEMPT)).unwrap()
@@ -228,6 +233,6 @@ pub(crate) fn assert_guard_stops_attacks() {
 }
 
 #[test]
-fn guard_stops_what_a_macvlan_interface_allows() {
-    assert_guard_stops_attacks();
+fn guard_stops_every_attack() {
+    assert_guard_stops_attacks(TestKernel::Any);
 }

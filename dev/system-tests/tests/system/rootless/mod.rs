@@ -2,5 +2,5 @@
 
 pub(crate) mod attacks;
 pub(crate) mod lab;
-mod overlay;
+pub(crate) mod overlay;
 mod socket;

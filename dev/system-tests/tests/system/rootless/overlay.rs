@@ -7,6 +7,7 @@ use testkit::until;
 
 use super::lab::{ALICE, Lab, ROUTER, User};
 use crate::fixtures::offload::{self, Decoy, Forgery};
+use crate::fixtures::test_kernel::TestKernel;
 
 fn attach(lab: &Lab<'_>, uid: u32) -> User {
     let user = lab.user(uid);
@@ -36,8 +37,8 @@ fn upload(lab: &Lab<'_>, user: &User) {
     });
 }
 
-#[test]
-fn own_ifb_device_does_not_skip_the_egress_rules() {
+/// Asserts that neither checksum offload nor an ifb device takes a packet to a port that egress must not reach.
+pub(crate) fn assert_egress_rules_cannot_be_skipped(kernel: TestKernel) {
     Lab::run(|lab| {
         lab.trunkline("network create -d overlay --subnet 10.9.0.0/24 app");
         offload::act_as_nic(lab.host);
@@ -54,12 +55,17 @@ fn own_ifb_device_does_not_skip_the_egress_rules() {
             let next_hop = lab.host.mac("trunkline-gw").unwrap();
             let from = egress_address(lab, &user);
             let forgery = Forgery { link: "eth1", next_hop, from, to, decoy: Decoy::Port(53), payload: b"xx" };
-            run(lab, &user, &forgery.send());
-            run(lab, &user, &forgery.send_past_tc());
+            for command in [forgery.send(), forgery.send_past_tc()] {
+                kernel.assert_attack_ran(&user.shell(lab.host, &command));
+            }
             upload(lab, &user);
             assert!(closed.recv(&mut [0; 2]).is_err(), "user {uid}");
-            let seen = lab.host.run("nft", ["list table ip test"]).unwrap().stdout;
-            assert!(seen.contains("counter packets 0 "), "user {uid}: {seen}");
+
+            // A kernel that corrects the checksum's position makes this an honest packet for port 53, which may pass.
+            if kernel == TestKernel::Debian {
+                let seen = lab.host.run("nft", ["list table ip test"]).unwrap().stdout;
+                assert!(seen.contains("counter packets 0 "), "user {uid}: {seen}");
+            }
 
             // A container that hides its interfaces still loses them.
             lab.trunkline("check");
@@ -69,6 +75,11 @@ fn own_ifb_device_does_not_skip_the_egress_rules() {
         }
         until!(!lab.host.run("ip", ["link"]).unwrap().stdout.contains(": tl"));
     });
+}
+
+#[test]
+fn own_ifb_device_does_not_skip_the_egress_rules() {
+    assert_egress_rules_cannot_be_skipped(TestKernel::Any);
 }
 
 #[test]

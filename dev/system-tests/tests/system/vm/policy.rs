@@ -3,6 +3,7 @@
 use crate::enforcement::lab::Lab;
 use crate::enforcement::lifecycle::assert_rules_are_stateful;
 use crate::enforcement::offload;
+use crate::fixtures::test_kernel::TestKernel;
 
 #[test]
 fn connections_last_as_long_as_their_rule() {
@@ -12,12 +13,7 @@ fn connections_last_as_long_as_their_rule() {
 
 #[test]
 fn checksum_offload_cannot_replace_the_source() {
-    offload::assert_source_cannot_be_replaced();
-}
-
-#[test]
-fn checksum_offload_is_checked_with_and_without_btf() {
-    offload::assert_filter_works_with_and_without_btf("--internal", &["ipip", "gretap csum"]);
+    offload::assert_source_cannot_be_replaced(TestKernel::Any);
 }
 
 #[test]

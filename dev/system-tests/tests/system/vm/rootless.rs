@@ -1,12 +1,6 @@
-//! Runs the attacks on a guard with a Debian kernel, and tests the drivers that rootless containers cannot use.
+//! Tests the drivers that rootless containers cannot use.
 
-use crate::rootless::attacks::assert_guard_stops_attacks;
 use crate::rootless::lab::{ALICE, Lab};
-
-#[test]
-fn guard_stops_what_a_macvlan_interface_allows() {
-    assert_guard_stops_attacks();
-}
 
 #[test]
 fn ipvlan_is_rejected() {

@@ -1,10 +1,9 @@
-//! Tests how much of the verifier's budget the program uses.
+//! Tests how much of the verifier's budget the port filter uses.
 
 use std::fs;
 
 use kernel::PortFilter;
-
-use super::Filter;
+use kernel::raw::PortFilterProgram;
 
 /// The kernel rejects a program once its verifier has processed this many instructions (`BPF_COMPLEXITY_LIMIT_INSNS`).
 const LIMIT: u32 = 1_000_000;
@@ -25,7 +24,7 @@ fn verified_instructions(program: u32) -> u32 {
 // The same object can take several times as many steps on the next kernel, which users may have before we test it.
 #[test]
 fn program_leaves_most_of_the_verifiers_budget_unused() {
-    let filter = Filter::load();
-    let processed = verified_instructions(filter.program.id());
+    let program = PortFilterProgram::load().unwrap();
+    let processed = verified_instructions(program.id());
     assert!(processed < LIMIT / 5, "the verifier processed {processed} instructions, of at most {LIMIT}");
 }
