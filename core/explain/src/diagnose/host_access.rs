@@ -113,11 +113,12 @@ fn check_route(
     Some(step)
 }
 
-/// Returns the command that puts the host's routes to single containers on a LAN ahead of all other rules. The rest of
-/// the subnet keeps its route. A rule without a priority goes first (`fib_default_rule_pref` in net/core/fib_rules.c).
+/// Returns the command that puts the host's own routes to a LAN ahead of all other rules. It covers the whole subnet,
+/// because the replies of exposed services go to any device there. A rule without a priority goes first
+/// (`fib_default_rule_pref` in net/core/fib_rules.c).
 fn exception(endpoint: &EndpointView, address: IpAddr) -> Option<String> {
     let assigned = endpoint.addresses.iter().find(|own| own.addr() == address);
     let subnet = assigned.copied().or(IpNet::new(address, plan::ADVERTISED_PREFIX_LEN).ok())?.trunc();
     let family = if address.is_ipv6() { " -6" } else { "" };
-    Some(format!("ip{family} rule add to {subnet} lookup main suppress_prefixlength {}", subnet.max_prefix_len() - 1))
+    Some(format!("ip{family} rule add to {subnet} lookup main"))
 }

@@ -166,6 +166,26 @@ fn source_seen(from: &Host, to: &Host, address: &str) -> Option<IpAddr> {
     receiver.recv_from(&mut [0; 8]).ok().map(|(_, source)| source.ip())
 }
 
+/// Tailscale offers every local address as a path, and would otherwise run its tunnel inside an overlay on itself.
+#[test]
+fn tailscales_own_packets_never_enter_an_overlay() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let cluster = start(&underlay, &etcd, "-o host_access=true");
+    let host = &underlay.hosts[0];
+    // Tailscale gives its own packets the mark 0x80000, and those that it forwards 0x40000.
+    let reaches = |address: &str, mark: u32| {
+        host.output("ping", ["-c", "1", "-W", "1", "-m", &mark.to_string(), address]).unwrap().success()
+    };
+
+    for address in host_addresses(&cluster.daemons[1]) {
+        until!(reaches(&address, 0));
+        until!(reaches(&address, 0x40000));
+        assert!(!reaches(&address, 0x80000), "{address}");
+    }
+    until!(reaches("192.168.56.12", 0x80000));
+}
+
 #[test]
 fn host_is_not_a_router_in_either_direction() {
     for internal in ["", "--internal"] {

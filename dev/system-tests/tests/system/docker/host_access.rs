@@ -216,6 +216,10 @@ fn routing_rule_that_breaks_host_access_is_named() {
         assert!(found.contains(detail), "{rule}: {found}");
         advice::follow_check(&node.daemon);
         node.ping("web", own);
+        // The host's replies to other devices on the LAN must not enter the VPN either.
+        let laptop = if family == "-4" { "192.168.1.21" } else { "fd00:1::21" };
+        let route = host.run("ip", ["route", "get", laptop]).unwrap().stdout;
+        assert!(route.contains("dev eth0"), "{rule}: {route}");
         sh(&host, &format!("ip {family} rule del priority 5269; ip {family} rule del priority 5270"));
     }
 

@@ -65,8 +65,10 @@ fn office_adds_a_vps_over_a_vpn_and_works_without_it() {
     assert!(failed.stderr.contains(PAGE), "{failed}");
 
     vps.start_docker();
-    let _vpn =
-        tailnet::connect(&[(&private[0], "192.168.1.10"), (&private[1], "192.168.1.11"), (&public, "203.0.113.7")]);
+    let _vpn = tailnet::connect(
+        "tailscale0",
+        &[(&private[0], "192.168.1.10"), (&private[1], "192.168.1.11"), (&public, "203.0.113.7")],
+    );
     run_page(PAGE, &[&host1, &host2, &vps]);
 
     host1.ok("docker exec wiki dd if=/dev/urandom of=/tmp/large bs=1000 count=500");

@@ -84,9 +84,9 @@ fn recipes_give_https_and_names_over_a_vpn() {
     run_page("docs/recipes/https.md", &[&host]);
 
     let client = Node::with_mdns(&remote);
-    let _tailnet = tailnet::connect(&[(&remote, "198.51.100.7"), (&lan.host1, "192.168.1.10")]);
-    let subnet_route = "wg set tailscale0 peer $(wg show tailscale0 peers) allowed-ips 100.64.0.2,192.168.1.0/24
-        ip route add 192.168.1.0/24 dev tailscale0 table 52";
+    let _tailnet = tailnet::connect("wg0", &[(&remote, "198.51.100.7"), (&lan.host1, "192.168.1.10")]);
+    let subnet_route = "wg set wg0 peer $(wg show wg0 peers) allowed-ips 100.64.0.2,192.168.1.0/24
+        ip route add 192.168.1.0/24 dev wg0 table 52";
     remote.run("sh", ["-ec", subnet_route]).unwrap();
     run_page("docs/recipes/names-over-vpn.md", &[&host, &client]);
 }
