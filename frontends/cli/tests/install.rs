@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -67,8 +67,9 @@ fn install_is_idempotent_and_reversible() {
     let stdout = ok(&root, ALL);
     let mut created = files(&root);
     created.retain(|path, _| !before.contains_key(path));
+    assert_eq!(created.remove("opt/cni/bin/trunkline-cni").unwrap(), "a program");
+    assert!(created.remove("etc/trunkline/cni-copies").unwrap().ends_with("  /opt/cni/bin/trunkline-cni\n"));
     let expected: BTreeMap<String, String> = [
-        ("opt/cni/bin/trunkline-cni", "/usr/lib/trunkline/trunkline-cni"),
         (
             "etc/systemd/system/multi-user.target.wants/trunkline-docker.service",
             "/usr/lib/systemd/system/trunkline-docker.service",
@@ -165,26 +166,61 @@ fn install_preserves_unmanaged_files() {
     assert_eq!(fs::read_link(&foreign).unwrap(), Path::new("/bin/true"));
 }
 
+/// The thick Multus looks for plugins inside its own container, where a link into /usr/lib would dangle.
 #[test]
-fn symlink_tracks_plugin_binary_location() {
+fn cni_plugin_is_a_copy_that_follows_its_original() {
     let root = fake_root(false);
-    fs::remove_file(root.path().join("usr/lib/trunkline/trunkline-cni")).unwrap();
-    let output = install(&root, "--cni");
-    assert!(
-        String::from_utf8(output.stderr)
-            .unwrap()
-            .contains("trunkline-cni not found in /usr/lib/trunkline or /usr/local/lib")
-    );
+    let original = root.path().join("usr/lib/trunkline/trunkline-cni");
+    let copy = root.path().join("usr/lib/cni/trunkline-cni");
+    let install_copy = "--cni --cni-bin /usr/lib/cni";
+    fs::remove_file(&original).unwrap();
+    let missing = String::from_utf8(install(&root, "--cni").stderr).unwrap();
+    assert!(missing.contains("trunkline-cni not found in /usr/lib/trunkline or /usr/local/lib"), "{missing}");
+
     let other = root.path().join("opt/trunkline");
     fs::create_dir_all(&other).unwrap();
-    fs::write(other.join("trunkline-cni"), "a program").unwrap();
-    ok(&root, "--cni --lib /opt/trunkline --cni-bin /usr/lib/cni");
-    assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "-> /opt/trunkline/trunkline-cni");
-    // The symlink is updated when the binary moves.
-    fs::write(root.path().join("usr/lib/trunkline/trunkline-cni"), "a program").unwrap();
-    assert!(ok(&root, "--cni --cni-bin /usr/lib/cni").starts_with("updated /usr/lib/cni/trunkline-cni"));
-    assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "-> /usr/lib/trunkline/trunkline-cni");
-    // The symlink can be removed after the binary is deleted.
-    fs::remove_file(root.path().join("usr/lib/trunkline/trunkline-cni")).unwrap();
-    assert_eq!(ok(&root, "--cni --cni-bin /usr/lib/cni --uninstall"), "removed /usr/lib/cni/trunkline-cni\n");
+    fs::write(other.join("trunkline-cni"), "version 1").unwrap();
+    ok(&root, &format!("{install_copy} --lib /opt/trunkline"));
+    assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "version 1");
+    assert_eq!(fs::metadata(&copy).unwrap().permissions().mode() & 0o777, 0o755);
+
+    fs::write(&original, "version 2").unwrap();
+    assert!(ok(&root, install_copy).starts_with("updated /usr/lib/cni/trunkline-cni"));
+    assert_eq!(files(&root)["usr/lib/cni/trunkline-cni"], "version 2");
+
+    // The copy can be removed after its original has been deleted.
+    fs::remove_file(&original).unwrap();
+    assert_eq!(ok(&root, &format!("{install_copy} --uninstall")), "removed /usr/lib/cni/trunkline-cni\n");
+}
+
+#[test]
+fn cni_plugin_that_someone_else_wrote_is_neither_replaced_nor_removed() {
+    for was_ours_before in [false, true] {
+        let root = fake_root(false);
+        fs::create_dir_all(root.path().join("opt/cni/bin")).unwrap();
+        if was_ours_before {
+            ok(&root, "--cni");
+        }
+        fs::write(root.path().join("opt/cni/bin/trunkline-cni"), "precious").unwrap();
+
+        assert_eq!(install(&root, "--cni").status.code(), Some(1));
+        assert!(ok(&root, "--cni --uninstall").starts_with("skipped /opt/cni/bin/trunkline-cni"));
+        assert_eq!(files(&root)["opt/cni/bin/trunkline-cni"], "precious");
+        assert!(!files(&root).contains_key("etc/trunkline/cni-copies"));
+    }
+}
+
+#[test]
+fn symlink_follows_its_plugin_to_another_directory() {
+    let root = fake_root(false);
+    let other = root.path().join("opt/trunkline");
+    fs::create_dir_all(&other).unwrap();
+    fs::write(other.join("trunkline-netavark"), "a program").unwrap();
+    ok(&root, "--podman --lib /opt/trunkline");
+
+    assert!(ok(&root, "--podman").starts_with("updated /usr/local/libexec/netavark/trunkline-macvlan"));
+    assert_eq!(
+        files(&root)["usr/local/libexec/netavark/trunkline-macvlan"],
+        "-> /usr/lib/trunkline/trunkline-netavark"
+    );
 }

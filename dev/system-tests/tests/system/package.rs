@@ -89,8 +89,14 @@ fn package_installs_upgrades_and_uninstalls() {
     fixture.ok("echo 'log_format = \"json\"' >> /etc/trunkline/trunkline.toml");
     fixture.ok("dpkg -i /root/trunkline.deb");
     fixture.ok("grep -q json /etc/trunkline/trunkline.toml");
-    // Removing the package must delete the plugin symlinks but keep containers connected.
-    fixture.ok("trunkline install --cni --podman");
+    // An upgrade replaces each copy of the CNI plugin. The extra byte stands for an older version.
+    fixture.ok("echo >>/usr/lib/trunkline/trunkline-cni");
+    fixture.ok("trunkline install --cni --podman && trunkline install --cni --cni-bin '/opt/cni/other bin'");
+    fixture.ok("dpkg -i /root/trunkline.deb");
+    for copy in ["/opt/cni/bin/trunkline-cni", "'/opt/cni/other bin/trunkline-cni'"] {
+        fixture.ok(&format!("test ! -L {copy} && cmp {copy} /usr/lib/trunkline/trunkline-cni"));
+    }
+    // Removing the package must delete the plugins but keep containers connected.
     let docker = "systemctl is-active trunkline-docker.service";
     assert_eq!(fixture.ok(docker), "active");
     // Starting the service also starts the Docker relay.

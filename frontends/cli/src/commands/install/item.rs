@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use super::copies;
 use super::paths::Root;
 use crate::error::Error;
 
@@ -21,14 +22,17 @@ pub(super) struct Item {
 pub(super) enum Content {
     /// A symbolic link to this path.
     Link(PathBuf),
+    /// A copy of the program at this path.
+    Copy(PathBuf),
     /// A regular file with these contents.
     Text(String),
 }
 
 impl Content {
-    fn write(&self, destination: &Path) -> io::Result<()> {
+    fn write(&self, root: &Root, destination: &Path) -> io::Result<()> {
         match self {
             Self::Link(target) => symlink(target, destination),
+            Self::Copy(original) => copies::write(&root.inside(original), destination),
             // `create_new` avoids overwriting a file that appeared after the check.
             Self::Text(text) => fs::File::create_new(destination)?.write_all(text.as_bytes()),
         }
@@ -52,13 +56,13 @@ enum PathState {
     Missing,
     /// The item is already installed.
     Current,
-    /// A symlink to a binary of the same name in another directory, left by a previous installation.
+    /// A previous installation has left a copy of another version, or a symlink to a binary of the same name.
     Outdated,
     Unmanaged,
 }
 
 impl Item {
-    fn state(&self, destination: &Path) -> Result<PathState, Error> {
+    fn state(&self, root: &Root, destination: &Path) -> Result<PathState, Error> {
         let failed = |source| file_error("inspect", destination, source);
         let file = match fs::symlink_metadata(destination) {
             Ok(file) => file,
@@ -72,6 +76,21 @@ impl Item {
                 if found == *target {
                     PathState::Current
                 } else if found.file_name() == target.file_name() {
+                    PathState::Outdated
+                } else {
+                    PathState::Unmanaged
+                }
+            }
+            Content::Copy(original) if file.is_symlink() => {
+                let found = fs::read_link(destination).map_err(failed)?;
+                if found.file_name() == original.file_name() { PathState::Outdated } else { PathState::Unmanaged }
+            }
+            // If the plugin directory is the one with the original, then that is not ours to remove.
+            Content::Copy(original) if file.is_file() && *original != self.path => {
+                let found = fs::read(destination).map_err(failed)?;
+                if fs::read(root.inside(original)).is_ok_and(|wanted| wanted == found) {
+                    PathState::Current
+                } else if copies::is_listed(root, &self.path).map_err(failed)? {
                     PathState::Outdated
                 } else {
                     PathState::Unmanaged
@@ -91,17 +110,17 @@ impl Item {
     /// Fails if an unmanaged file occupies the item's path.
     pub(super) fn check(&self, root: &Root) -> Result<(), Error> {
         let destination = root.inside(&self.path);
-        match self.state(&destination)? {
+        match self.state(root, &destination)? {
             PathState::Unmanaged => Err(Error::UnmanagedFile { path: destination }),
             _ => Ok(()),
         }
     }
 
-    /// Installs the item, replacing an outdated symlink if necessary.
+    /// Installs the item, replacing an outdated one if necessary.
     pub(super) fn create(&self, root: &Root) -> Result<Outcome, Error> {
         let destination = root.inside(&self.path);
-        let outcome = match self.state(&destination)? {
-            PathState::Current => return Ok(Outcome::Present),
+        let outcome = match self.state(root, &destination)? {
+            PathState::Current => Outcome::Present,
             PathState::Unmanaged => return Err(Error::UnmanagedFile { path: destination }),
             PathState::Missing => Outcome::Created,
             PathState::Outdated => Outcome::Updated,
@@ -110,25 +129,42 @@ impl Item {
         if let Some(directory) = destination.parent() {
             fs::create_dir_all(directory).map_err(|source| file_error("create directory", directory, source))?;
         }
-        if outcome == Outcome::Updated {
+        if outcome == Outcome::Updated && !self.is_copy() {
             fs::remove_file(&destination).map_err(|source| file_error("remove", &destination, source))?;
         }
-        self.content.write(&destination).map_err(|source| file_error("create", &destination, source))?;
+        if outcome != Outcome::Present {
+            self.content.write(root, &destination).map_err(|source| file_error("create", &destination, source))?;
+        }
+        if self.is_copy() {
+            copies::remember(root, &self.path).map_err(list_error)?;
+        }
         Ok(outcome)
     }
 
     /// Removes the item, leaving unmanaged files untouched.
     pub(super) fn remove(&self, root: &Root) -> Result<Outcome, Error> {
         let destination = root.inside(&self.path);
-        match self.state(&destination)? {
-            PathState::Missing => Ok(Outcome::Absent),
-            PathState::Unmanaged => Ok(Outcome::Foreign),
+        let outcome = match self.state(root, &destination)? {
+            PathState::Missing => Outcome::Absent,
+            PathState::Unmanaged => Outcome::Foreign,
             PathState::Current | PathState::Outdated => {
                 fs::remove_file(&destination).map_err(|source| file_error("remove", &destination, source))?;
-                Ok(Outcome::Removed)
+                Outcome::Removed
             }
+        };
+        if self.is_copy() {
+            copies::forget(root, &self.path).map_err(list_error)?;
         }
+        Ok(outcome)
     }
+
+    fn is_copy(&self) -> bool {
+        matches!(self.content, Content::Copy(_))
+    }
+}
+
+fn list_error(source: io::Error) -> Error {
+    file_error("update", Path::new(copies::LIST), source)
 }
 
 fn file_error(operation: &'static str, path: &Path, source: io::Error) -> Error {

@@ -1,5 +1,6 @@
 //! `trunkline install`: registers Trunkline's plugins with container runtimes.
 
+mod copies;
 mod item;
 mod paths;
 mod systemd;

@@ -91,9 +91,10 @@ impl Root {
     }
 
     pub(super) fn cni(&self, args: &Args) -> Result<Vec<Item>, Error> {
-        let target = self.find_binary("trunkline-cni", args)?;
+        let original = self.find_binary("trunkline-cni", args)?;
         let path = args.cni_bin.join("trunkline-cni");
-        Ok(vec![Item { path, content: Content::Link(target), purpose: "CNI plugin" }])
+        // The thick Multus looks for plugins inside its own container, where a symlink into /usr/lib would dangle.
+        Ok(vec![Item { path, content: Content::Copy(original), purpose: "CNI plugin" }])
     }
 
     pub(super) fn podman(&self, args: &Args) -> Result<Vec<Item>, Error> {
