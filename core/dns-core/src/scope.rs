@@ -121,7 +121,7 @@ impl<'a> Scope<'a> {
                 .table
                 .with_address(address)
                 .filter(|endpoint| self.sees(endpoint))
-                .map(|endpoint| self.full_name(endpoint, domain))
+                .map(|endpoint| self.reverse_name(endpoint, domain))
                 .collect();
             return if names.is_empty() { Lookup::Foreign } else { Lookup::Names(names) };
         }
@@ -247,14 +247,20 @@ impl<'a> Scope<'a> {
             .collect()
     }
 
-    /// Returns a name under which the client can resolve `endpoint`.
-    fn full_name(&self, endpoint: &DnsEndpoint, domain: &Domain) -> String {
-        // Prefer the first alias, because container runtimes name their endpoints with opaque IDs.
-        let name = endpoint.aliases.first().unwrap_or(&endpoint.name);
+    /// Returns the name for a reverse lookup of `endpoint`. It leads back to that endpoint alone, and is the same for
+    /// every client, because clustered software uses it to identify its peers.
+    fn reverse_name(&self, endpoint: &DnsEndpoint, domain: &Domain) -> String {
+        let is_rival = |other: &DnsEndpoint| {
+            other.id != endpoint.id && other.network == endpoint.network && other.namespace == endpoint.namespace
+        };
+        let is_unique = |alias: &&String| !self.table.with_name(&alias.to_ascii_lowercase()).any(is_rival);
+        // Prefer an alias, because container runtimes name their endpoints with opaque IDs.
+        let name = endpoint.aliases.iter().find(is_unique).unwrap_or(&endpoint.name);
+
         let network = &endpoint.network;
         match &endpoint.namespace {
-            Some(namespace) if !self.shares_namespace(endpoint) => format!("{name}.{namespace}.{network}.{domain}"),
-            _ => format!("{name}.{network}.{domain}"),
+            Some(namespace) => format!("{name}.{namespace}.{network}.{domain}"),
+            None => format!("{name}.{network}.{domain}"),
         }
     }
 

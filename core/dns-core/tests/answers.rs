@@ -225,8 +225,10 @@ fn short_names_stay_within_a_namespace() {
     ] {
         assert_eq!(resolve(client, name, RecordType::A), expected, "{name} for {client:?}");
     }
-    assert_eq!(resolve(prod, "13.0.0.10.in-addr.arpa", RecordType::PTR), "mail.lan.internal.");
-    assert_eq!(resolve(dev, "13.0.0.10.in-addr.arpa", RecordType::PTR), "mail.prod.lan.internal.");
+    for client in [prod, dev, WEB] {
+        assert_eq!(resolve(client, "13.0.0.10.in-addr.arpa", RecordType::PTR), "mail.prod.lan.internal.");
+    }
+    assert_eq!(resolve(prod, "mail.prod.lan.internal", RecordType::A), "10.0.0.13");
 }
 
 #[test]
@@ -341,6 +343,24 @@ fn reverse_lookup_returns_qualified_name() {
     assert_eq!(resolve(Client::External, "2.0.1.10.in-addr.arpa", RecordType::PTR), "Web.back.end.internal.");
     let ipv6_name = format!("2.{}0.0.d.f.ip6.arpa", "0.".repeat(27));
     assert_eq!(resolve(WEB, &ipv6_name, RecordType::PTR), "web.lan.internal.");
+}
+
+#[test]
+fn reverse_name_leads_back_to_one_container_despite_a_namesake() {
+    let mut table = table();
+    for number in [11, 12] {
+        let aliases = vec!["mq-1".into(), "peers".into(), format!("id{number}")];
+        let address = format!("10.0.0.{number}");
+        table.put(DnsEndpoint { aliases, ..endpoint(number, &format!("opaque{number}"), "lan", &[&address]) });
+    }
+    let ask = |table: &Table, name: &str, kind| {
+        describe(reply(table, &Domain::default(), &question(name, kind, None), WEB, false))
+    };
+
+    assert_eq!(ask(&table, "11.0.0.10.in-addr.arpa", RecordType::PTR), "id11.lan.internal.");
+    assert_eq!(ask(&table, "id11.lan.internal", RecordType::A), "10.0.0.11");
+    table.remove(&EndpointId::from_entropy([12; 32]));
+    assert_eq!(ask(&table, "11.0.0.10.in-addr.arpa", RecordType::PTR), "mq-1.lan.internal.");
 }
 
 #[test]

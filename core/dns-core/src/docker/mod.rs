@@ -128,7 +128,12 @@ impl DockerDirectory {
         let may_be_outdated = self.is_stale && client.networks.iter().any(|network| !network.is_trunkline);
 
         if let Some(address) = reverse::address(name) {
-            if !self.neighbors(client, &address.to_string()).is_empty() {
+            let neighbors = self.neighbors(client, &address.to_string());
+            // Docker knows only this host's containers, and would give them other names than other hosts see.
+            if records.has_answer && neighbors.keys().all(|distance| distance.is_trunkline) {
+                return Owner::NotDocker;
+            }
+            if !neighbors.is_empty() {
                 return Owner::Docker;
             }
             return if has_swarm || may_be_outdated { Owner::Unknown } else { Owner::NotDocker };

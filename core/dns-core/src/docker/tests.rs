@@ -106,6 +106,24 @@ fn only_the_names_of_a_moved_container_get_its_current_address() {
 }
 
 #[test]
+fn reverse_name_on_a_trunkline_network_is_trunklines_on_every_host() {
+    let mut directory = blog_and_wiki();
+    add(&mut directory, "wiki-near", Some(3), &["shared"]);
+    add(&mut directory, "shop-task", Some(4), &["lan", "swarm"]);
+    let known = Records { has_answer: true, ..NO_RECORD };
+
+    // Trunkline has no record if the network has no DNS.
+    assert_eq!(directory.owner("blog-app", "2.0.0.10.in-addr.arpa", NO_RECORD), Owner::Docker);
+    assert_eq!(directory.owner("blog-app", "3.1.0.10.in-addr.arpa", known), Owner::Docker);
+    for _ in 0..2 {
+        for client in ["blog-app", "shop-task"] {
+            assert_eq!(directory.owner(client, "2.0.0.10.in-addr.arpa", known), Owner::NotDocker, "{client}");
+        }
+        directory.mark_stale();
+    }
+}
+
+#[test]
 fn docker_is_asked_only_about_names_that_the_directory_may_lack() {
     let mut directory = blog_and_wiki();
     add(&mut directory, "wiki-near", Some(3), &["shared"]);

@@ -110,7 +110,7 @@ fn aliases(cx: &Context, endpoint: &Endpoint) -> Vec<String> {
         && *hostname != endpoint.name
         && !endpoint.aliases.contains(hostname)
     {
-        // The first alias is the answer to reverse lookups, which must not be the hostname.
+        // Reverse lookups prefer the first alias, which must not be the hostname.
         if aliases.is_empty() {
             aliases.push(endpoint.name.to_string());
         }
