@@ -55,8 +55,12 @@ fn wants_ipv6(network: &Network, endpoint: &Endpoint) -> bool {
 /// Returns the network's settings for router advertisements.
 fn for_advertisements(network: &Network, endpoint: &Endpoint) -> Ipv6Sysctls {
     let settings = &network.settings;
-    // Docker's built-in drivers leave these to the container. An advertised router would bypass a `via` gateway.
-    let keeps_defaults = endpoint.is_docker() && !network.options.contains_key("accept_ra") && settings.via.is_empty();
+    // Docker's built-in drivers leave these to the container. However, an advertised router would bypass a `via`
+    // gateway, and a container that was meant to have no address would get a public one.
+    let keeps_defaults = endpoint.is_docker()
+        && endpoint.ep_iface.addresses().next().is_some()
+        && !network.options.contains_key("accept_ra")
+        && settings.via.is_empty();
 
     let mut sysctls = Ipv6Sysctls::new();
     if settings.accept_ra {

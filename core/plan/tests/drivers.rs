@@ -165,6 +165,18 @@ fn ipv6_stays_enabled_on_links_without_addresses() {
 }
 
 #[test]
+fn docker_container_takes_no_address_from_the_router_on_a_network_without_addresses() {
+    let ignores_router = |subnets: &[(&str, Option<&str>)], addrv6: Option<&str>| {
+        let network = network("macvlan", "eth0", subnets, &[], false);
+        let owner = model::Owner { runtime: model::Runtime::Docker, container: "c".into(), ifname: "eth0".into() };
+        let endpoint = model::Endpoint { owner: Some(owner), ..endpoint(&network, None, addrv6) };
+        plan::sysctls::planned(&network, &endpoint).get(&model::Ipv6Sysctl::AcceptRa) == Some(&0)
+    };
+    assert!(ignores_router(&[], None));
+    assert!(!ignores_router(&[("fd00::/64", None)], Some("fd00::2/64")));
+}
+
+#[test]
 fn custom_routes_replace_network_routes() {
     let route = |destination: &str, gateway: Option<&str>, metric| model::EndpointRoute {
         destination: destination.parse().unwrap(),

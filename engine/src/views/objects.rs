@@ -296,7 +296,12 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         egress: egress_view(network, endpoint),
         policy: None,
         lease: None,
-        advertised: endpoint.learned_on(network),
+        // This host reads its own containers' addresses from the kernel, so it can list unexpected ones too.
+        advertised: if registry.endpoints.contains_key(&endpoint.id) {
+            endpoint.learned.iter().copied().map(Into::into).collect()
+        } else {
+            endpoint.learned_on(network)
+        },
         lease6: None,
         health: health(registry.endpoints.problem(&endpoint.id)),
         created: endpoint.created,

@@ -454,3 +454,19 @@ fn debug_log_has_each_message_but_no_vendor_option_or_library() {
     assert!(!log.contains("hunter2"), "{log}");
     assert!(log.lines().all(|line| !line.contains("DEBUG") || line.contains("DEBUG trunkline")), "{log}");
 }
+
+#[test]
+fn address_that_a_container_takes_from_the_router_by_itself_is_listed() {
+    let (_switch, host, router) = crate::fixtures::host::lan();
+    router.add_address("eth0", "192.168.1.1/24").unwrap();
+    router.add_address("eth0", "2001:db8:1::1/64").unwrap();
+    let options = ["--enable-ra", "--ra-param=eth0,4", "--dhcp-range=2001:db8:1::,ra-only"];
+    let _router = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199", &options).unwrap();
+    let fixture = TestHost::start(&host);
+    fixture.create("--no-subnet -o parent=eth0 frames");
+
+    let container = fixture.attach("frames", "");
+    container.sysctl("net/ipv6/conf/eth0/autoconf", "1").unwrap();
+    container.sysctl("net/ipv6/conf/eth0/accept_ra", "1").unwrap();
+    until!(fixture.json("endpoint ls --format json")[0]["advertised"].to_string().contains("2001:db8:1:"));
+}

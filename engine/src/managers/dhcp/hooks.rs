@@ -101,7 +101,7 @@ impl Manager for DhcpManager {
 
     fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.restore_address6(cx, endpoint);
-        if network.follows_router() {
+        if endpoint.may_learn_addresses(network) {
             self.observe_link(cx, endpoint);
         }
         Ok(())

@@ -60,7 +60,10 @@ impl DhcpManager {
 }
 
 fn learners<'a>(registry: &Registry, endpoints: impl Iterator<Item = &'a Endpoint>) -> Vec<Endpoint> {
-    endpoints.filter(|it| registry.networks.get(&it.network).is_some_and(Network::follows_router)).cloned().collect()
+    let may_learn = |endpoint: &&Endpoint| {
+        registry.networks.get(&endpoint.network).is_some_and(|network| endpoint.may_learn_addresses(network))
+    };
+    endpoints.filter(may_learn).cloned().collect()
 }
 
 /// Returns the IPv6 addresses of `link` that belong to the endpoint, although Trunkline did not allocate them.
