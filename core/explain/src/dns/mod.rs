@@ -81,7 +81,7 @@ pub(crate) fn resolve(
 }
 
 /// Looks up a container's name if the source can be expected to know it. A Podman container can, because Podman's own
-/// networks have names. Other sources must have it in their hosts file, or use Trunkline's or Docker's DNS server.
+/// networks have names. So can any source with a DNS server, unless it has neither a runtime nor a network with DNS.
 pub(crate) fn resolve_container(
     cx: &RequestContext<'_>,
     source: &PathEnd<'_>,
@@ -98,7 +98,8 @@ pub(crate) fn resolve_container(
     }
 
     let &server = lookup.config.servers.first()?;
-    if server != DOCKER_RESOLVER && !lookup.is_ours(server) {
+    let expects_names = |endpoint: &&EndpointView| endpoint.runtime().is_some() || !endpoint.name_servers.is_empty();
+    if server != DOCKER_RESOLVER && !lookup.is_ours(server) && !source.endpoints.iter().any(expects_names) {
         return None;
     }
 

@@ -111,6 +111,25 @@ fn names_resolve_on_ipv6_only_lan() {
     }
 }
 
+/// nerdctl ignores the DNS server in a CNI result, which has the same effect as this `--dns`.
+#[test]
+fn explain_notices_a_source_whose_own_server_lacks_the_name() {
+    let (_switch, host, router) = lan();
+    router.add_address("eth0", "192.168.1.1/24").unwrap();
+    let _upstream = Upstream::start(&router, "192.168.1.1", 1, Behavior::Normal);
+    let fixture = TestHost::start(&host);
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
+    fixture.create("-o parent=eth0 -o dns=true --subnet 192.168.1.0/24 --gateway 192.168.1.1 lan");
+    fixture.ok("run -d --net lan --name db sleep 3600");
+    fixture.ok("run -d --net lan --name plain sleep 3600");
+    fixture.ok("run -d --net lan --dns 192.168.1.1 --name web sleep 3600");
+
+    until!(fixture.cli("explain plain db").success());
+    let explained = fixture.cli("explain web db");
+    assert!(explained.stdout.starts_with("Unreachable"), "{explained}");
+    assert!(explained.stdout.contains("192.168.1.1"), "{explained}");
+}
+
 #[test]
 fn check_reports_missing_dns_server() {
     let (_switch, host, _other) = lan();

@@ -37,12 +37,7 @@ impl<'h> Server<'h> {
     }
 
     fn start_socket(&self) -> Process {
-        let root = self.podman.root().display();
-        self.shell(&format!("mkdir /run/podman; ln -s {root}/api.sock /run/podman/podman.sock"));
-        let service = "--events-backend=file system service --time=0 unix:///api.sock";
-        let process = Process::spawn(self.daemon.host(), self.podman.command("podman", service.split(' '))).unwrap();
-        until!(self.daemon.shell("test -S /run/podman/podman.sock").unwrap().success());
-        process
+        crate::fixtures::podman_socket::start(&self.podman, &self.daemon)
     }
 
     #[track_caller]
