@@ -21,8 +21,8 @@ const SLOWER: RGBColor = RGBColor(0xd9, 0x77, 0x06);
 
 /// Writes the chart as an SVG file.
 pub(super) fn draw(rows: &[CombinedRow], path: &Path) -> Result<(), Error> {
-    let medians: Vec<Row> = rows.iter().map(|row| row.median.clone()).collect();
-    render(&medians, path).map_err(|error| Error::Other(format!("failed to draw {}: {error}", path.display())))
+    let typical: Vec<Row> = rows.iter().map(|row| row.typical.clone()).collect();
+    render(&typical, path).map_err(|error| Error::Other(format!("failed to draw {}: {error}", path.display())))
 }
 
 fn render(rows: &[Row], path: &Path) -> Result<(), Box<dyn std::error::Error>> {

@@ -31,18 +31,21 @@ fn compare(progress: &Progress, task: &str, new_lab: fn() -> Result<Lab, Error>)
     Ok(Row::time(&format!("{CONTAINERS} {task}"), "netavark's DHCP proxy", times))
 }
 
-/// Creates a network with `flags`, and returns the time that it takes to start the containers on it together.
+/// Returns the time that it takes to create a network with `flags`, and to start the containers on it together.
+///
+/// The creation counts, because Trunkline asks the router for an offer then. dnsmasq pings only a few new addresses in
+/// a row, so that request spares one of the containers its wait.
 fn start_all(lab: &Lab, flags: &str) -> Result<Duration, Error> {
     let host = lab.host(11)?;
     let daemon = TestDaemon::start(&host)?;
     let _dns = DnsServer::start(&daemon, &[])?;
     let podman = Podman::start(&daemon, &podman::plugin(&daemon))?;
     let _proxy = podman.start_dhcp_proxy()?;
-    podman.ok(&format!("network create {flags} -o parent=eth0 lan"))?;
     // Podman's first container also prepares its storage.
     podman.ok("run --rm --network none busybox busybox true")?;
 
     let time = sample::time(|| {
+        podman.ok(&format!("network create {flags} -o parent=eth0 lan"))?;
         thread::scope(|scope| {
             let mut threads = Vec::new();
             for number in 0..CONTAINERS {

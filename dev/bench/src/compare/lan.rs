@@ -112,12 +112,14 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
         Project { docker: Docker::start(&hosts[0])?, file: file(true)?, is_trunkline: true },
         Project { docker: Docker::start(&hosts[1])?, file: file(false)?, is_trunkline: false },
     ];
-    // Podman's files are shared with the real host, so `setup` must not find it.
-    lab::output(daemon.cli_command(["setup"]).env("PATH", "/nonexistent"))?;
-    projects[1].docker.ok("network create -d macvlan -o parent=eth0 --subnet 192.168.56.0/24 lan")?;
 
+    // The network's creation counts, because `setup` uses up some of the pings with which the router delays new leases.
     progress.step("The first start of a project");
-    let first = [projects[0].up(&laptop)?, projects[1].up(&laptop)?];
+    // Podman's files are shared with the real host, so `setup` must not find it.
+    let set_up = sample::time(|| lab::output(daemon.cli_command(["setup"]).env("PATH", "/nonexistent")))?;
+    let own = set_up + projects[0].up(&laptop)?;
+    let create = "network create -d macvlan -o parent=eth0 --subnet 192.168.56.0/24 lan";
+    let built_in = sample::time(|| projects[1].docker.ok(create))? + projects[1].up(&laptop)?;
 
     let [again] = sample::steps(rounds.min(MAX_ROUNDS), &projects, |project| {
         progress.step("docker compose down and up");
@@ -126,7 +128,7 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
     })?;
 
     Ok(vec![
-        Row::time(&format!("{SERVICES} URLs on `lan`, first start"), docker::BUILT_IN, first),
+        Row::time(&format!("{SERVICES} URLs on `lan`, first start"), docker::BUILT_IN, [own, built_in]),
         Row::time(&format!("{SERVICES} URLs on `lan`, after `down`"), docker::BUILT_IN, again),
     ])
 }

@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Number of samples of each command; traffic and lookups get ten times as many
     #[arg(long, value_name = "N", default_value_t = 15, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
-    /// Number of times to measure each part, on new hosts; the results show the median and the range
+    /// Number of times to measure each part, on new hosts; the results show the most typical run and the range
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     runs: u8,
     /// Number of networks to fill with Docker containers, at five containers for two networks
@@ -77,15 +77,17 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     // A step takes about 10% of this limit on two idle cores.
     let progress = progress::Progress::start(Duration::from_secs(120 + 10 * u64::from(args.rounds)));
 
-    let mut runs = Vec::new();
+    let mut runs_by_part = vec![Vec::new(); args.only.len()];
     let mut paragraphs = Vec::new();
     for number in 1..=args.runs {
         progress.step(&format!("Run {number} of {}", args.runs));
-        let (rows, remarks) = measure(args, &progress)?;
-        runs.push(rows);
+        let (parts, remarks) = measure(args, &progress)?;
+        for (runs, rows) in runs_by_part.iter_mut().zip(parts) {
+            runs.push(rows);
+        }
         paragraphs = remarks;
     }
-    let rows = report::combine(&runs);
+    let rows: Vec<_> = runs_by_part.iter().flat_map(|runs| report::combine(runs)).collect();
     paragraphs.insert(0, versions);
 
     let results = format!("{}\n{}", report::table(&rows), paragraphs.join("\n"));
@@ -96,14 +98,14 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     Ok(results)
 }
 
-/// Measures each selected part once. Returns the rows of the table, and the paragraphs that follow it.
-fn measure(args: &Args, progress: &progress::Progress) -> Result<(Vec<report::Row>, Vec<String>), Error> {
-    let mut rows = Vec::new();
+/// Measures each selected part once. Returns the rows of each part, and the paragraphs that follow the table.
+fn measure(args: &Args, progress: &progress::Progress) -> Result<(Vec<Vec<report::Row>>, Vec<String>), Error> {
+    let mut parts = Vec::new();
     let mut paragraphs = Vec::new();
     for part in &args.only {
         progress.step(&format!("Setting up: {part:?}"));
         let lab = if matches!(part, Part::Lan) { lab::Lab::with_default_router()? } else { lab::Lab::new()? };
-        rows.extend(match part {
+        parts.push(match part {
             Part::Overlay => overlay::measure(&lab, progress, args.rounds)?,
             Part::Encrypted if encrypted::is_supported()? => {
                 let results = encrypted::measure(&lab, progress, 10 * args.rounds)?;
@@ -129,5 +131,5 @@ fn measure(args: &Args, progress: &progress::Progress) -> Result<(Vec<report::Ro
         });
         progress.step("Cleaning up");
     }
-    Ok((rows, paragraphs))
+    Ok((parts, paragraphs))
 }

@@ -82,7 +82,7 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
     let by_hand = Route { client: &client, server: &server, address: [10, 0, 0, 2].into() };
 
     progress.step("Overlay traffic");
-    let mut rows = measure_traffic(rounds, &[overlays[0].route(), overlays[1].route(), by_hand])?;
+    let mut rows = measure_traffic(lab, rounds, &overlays, by_hand)?;
 
     progress.step("The hosts' own traffic");
     let pairs = [(&own_hosts, 12), (&swarm_hosts, 22), (&plain_hosts, 32)];
@@ -96,15 +96,6 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
 
     progress.step("Lookups and new containers");
     let names = measure_names(rounds, &overlays)?;
-
-    progress.step("Overlay traffic without br_netfilter");
-    let unfiltered_hosts = [lab.host(41)?, lab.host(42)?];
-    let unfiltered = Overlay::swarm(&unfiltered_hosts)?;
-    for host in &unfiltered_hosts {
-        turn_off_bridge_filter(host)?;
-    }
-    let times = sample::short(rounds, &[overlays[0].route(), unfiltered.route()], Route::transfer)?;
-    rows.push(Row::rate("Overlay TCP", "Swarm without br_netfilter", times));
 
     // A policy adds rules to the hosts and changes how names resolve, so it comes last.
     progress.step("Overlay traffic with a policy");
@@ -123,15 +114,24 @@ fn turn_off_bridge_filter(host: &Host) -> Result<(), Error> {
     lab::shell(host, &format!("all={namespaces}; for n in $all; do nsenter --net=$n sh -ec '{NO_BRIDGE_FILTER}'; done"))
 }
 
-fn measure_traffic(rounds: u16, routes: &[Route<'_>; 3]) -> Result<Vec<Row>, Error> {
-    let transfers = sample::short(rounds, routes, Route::transfer)?;
-    let datagrams = sample::short(rounds, routes, Route::datagram)?;
+/// Measures all alternatives in the same rounds, so that their rows share one figure for Trunkline.
+fn measure_traffic(lab: &Lab, rounds: u16, overlays: &[Overlay<'_>; 2], by_hand: Route<'_>) -> Result<Vec<Row>, Error> {
+    let unfiltered_hosts = [lab.host(41)?, lab.host(42)?];
+    let unfiltered = Overlay::swarm(&unfiltered_hosts)?;
+    for host in &unfiltered_hosts {
+        turn_off_bridge_filter(host)?;
+    }
+
+    let routes = [overlays[0].route(), overlays[1].route(), by_hand, unfiltered.route()];
+    let transfers = sample::short(rounds, &routes, Route::transfer)?;
+    let datagrams = sample::short(rounds, &routes, Route::datagram)?;
 
     let mut rows = Vec::new();
     for (position, alternative) in [(1, SWARM), (2, HAND_BUILT)] {
         rows.push(Row::rate("Overlay TCP", alternative, [transfers[0], transfers[position]]));
         rows.push(Row::time("Overlay UDP packet", alternative, [datagrams[0], datagrams[position]]));
     }
+    rows.push(Row::rate("Overlay TCP", "Swarm without br_netfilter", [transfers[0], transfers[3]]));
     Ok(rows)
 }
 

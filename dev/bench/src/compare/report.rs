@@ -39,22 +39,33 @@ impl Row {
 
 /// The results of one task in all runs.
 pub(super) struct CombinedRow {
-    /// The run with the median speed. Both of its times come from that run, because the machine's speed drifts.
-    pub(super) median: Row,
+    /// The result of the part's most typical run.
+    pub(super) typical: Row,
     /// The lowest and the highest speed.
     range: [f64; 2],
 }
 
-/// Combines runs that have the same rows in the same order. For an even number, the median is the lower middle run.
+/// Combines the `runs` of one part, which have the same rows in the same order.
+///
+/// All rows come from the same run. The machine's speed drifts, so figures from different runs would contradict each
+/// other. That run is the one whose speeds are closest to the medians of their rows.
 pub(super) fn combine(runs: &[Vec<Row>]) -> Vec<CombinedRow> {
-    let mut combined = Vec::new();
+    let mut speeds = Vec::new();
     for index in 0..runs.first().map_or(0, Vec::len) {
-        let mut rows: Vec<&Row> = runs.iter().map(|run| &run[index]).collect();
-        rows.sort_by(|left, right| left.speed().total_cmp(&right.speed()));
-        let last = rows.len() - 1;
-        combined.push(CombinedRow { median: rows[last / 2].clone(), range: [rows[0].speed(), rows[last].speed()] });
+        let mut of_row: Vec<f64> = runs.iter().map(|run| run[index].speed()).collect();
+        of_row.sort_by(f64::total_cmp);
+        speeds.push(of_row);
     }
-    combined
+
+    let last = runs.len().saturating_sub(1);
+    let deviation = |run: &[Row]| -> f64 {
+        run.iter().zip(&speeds).map(|(row, all)| (row.speed() / all[last / 2]).ln().abs()).sum()
+    };
+    let Some(typical) = runs.iter().min_by(|left, right| deviation(left).total_cmp(&deviation(right))) else {
+        return Vec::new();
+    };
+    let rows = typical.iter().zip(&speeds);
+    rows.map(|(row, all)| CombinedRow { typical: row.clone(), range: [all[0], all[last]] }).collect()
 }
 
 fn format_time(time: Duration) -> String {
@@ -75,10 +86,10 @@ fn format_rate(time: Duration) -> String {
 pub(super) fn table(rows: &[CombinedRow]) -> String {
     let mut text = String::from("| Task | Alternative | Its result | Trunkline | Speed | Range |\n");
     text += "|---|---|--:|--:|--:|--:|\n";
-    for CombinedRow { median, range: [lowest, highest] } in rows {
-        let Row { task, alternative, .. } = median;
-        let [own, other] = median.times.map(median.format);
-        let speed = median.speed();
+    for CombinedRow { typical, range: [lowest, highest] } in rows {
+        let Row { task, alternative, .. } = typical;
+        let [own, other] = typical.times.map(typical.format);
+        let speed = typical.speed();
         text += &format!("| {task} | {alternative} | {other} | {own} | {speed:.2}x | {lowest:.2}–{highest:.2} |\n");
     }
     text
@@ -119,5 +130,16 @@ mod tests {
             "| c | d | 16.8 Gbit/s | 8.4 Gbit/s | 0.50x | 0.25–2.00 |",
         ];
         assert_eq!(Vec::from_iter(text.lines().skip(2)), expected);
+    }
+
+    #[test]
+    fn all_figures_of_a_part_come_from_one_run() {
+        // The second run has the median of the first row, and the third that of the second row.
+        let runs = [[10, 10, 10], [20, 22, 26], [40, 60, 48]].map(|milliseconds| {
+            let [own, first, second] = milliseconds.map(Duration::from_millis);
+            vec![Row::time("a", "b", [own, first]), Row::time("a", "c", [own, second])]
+        });
+        let own_times = Vec::from_iter(combine(&runs).iter().map(|row| row.typical.times[0].as_millis()));
+        assert_eq!(own_times, [20, 20]);
     }
 }
