@@ -56,7 +56,7 @@ use crate::managers::policy::handle::Policies;
 use crate::managers::set::Managers;
 use crate::managers::stats::Traffic;
 use crate::managers::wireguard::handle::Encryption;
-use crate::networks::{create, define, remove, update};
+use crate::networks::{arrival, create, define, remove, update};
 use crate::reconcile::{audit, repair, runtime_checks};
 use crate::registry::addresses::pools::PoolId;
 use crate::registry::host_gateway::HostGateway;
@@ -754,6 +754,7 @@ impl Engine {
     ///
     /// Fails if no network matches.
     pub fn network(&self, reference: &str) -> Result<NetworkView, Error> {
+        arrival::await_network(&self.cx, reference);
         objects::get_network(&self.cx, &self.managers, reference)
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use ledger::Record;
-use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
+use model::{Endpoint, ErrorCode, HostId, Network, NetworkId, Runtime};
 use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
 
 use crate::cluster::epoch::epoch_keys;
@@ -18,9 +18,11 @@ use crate::docker::binding;
 use crate::managers::policy::record;
 use crate::networks::local_parent;
 use crate::records::export;
+use crate::registry::addresses::address_space;
+use crate::registry::runtime_networks;
 use crate::registry::runtimes::Binding;
 use crate::schema::claim_record::Claim;
-use crate::schema::{SNAPSHOT, access, claim_record, hint_record, host_addresses};
+use crate::schema::{SNAPSHOT, access, claim_record, hint_record, host_addresses, rewrite};
 use crate::{Error, schema};
 
 /// The records that apply to a whole host or cluster.
@@ -218,7 +220,8 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
             continue;
         }
 
-        desired.extend(puts(schema::put_network_record(&network, entry.value.clone(), None)));
+        let record = standalone_record(&network, entry, &host, bound.contains(&id));
+        desired.extend(puts(schema::put_network_record(&network, record, None)));
         desired.extend(own.into_iter().flat_map(|endpoint| puts(schema::put_endpoint(&network, endpoint, None))));
         let host_access = host_addresses::key(&id, &host);
         let previous = hint_record::prefix(&id);
@@ -231,6 +234,24 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
     }
 
     replace_records(local, all, desired)
+}
+
+/// Returns the record that `host` keeps of `network`. `is_bound` says whether its Docker has joined that network.
+///
+/// The Docker network of another host stays behind in the cluster. Without it, nothing would ever release the copy.
+fn standalone_record(network: &Network, stored: &Entry, host: &HostId, is_bound: bool) -> Vec<u8> {
+    let is_from_docker = network.labels.contains_key(&Runtime::Docker.network_label());
+    if !is_from_docker || address_space::origin_of(network).is_none_or(|creator| creator == *host) {
+        return stored.value.clone();
+    }
+
+    let mut own = network.clone();
+    if is_bound {
+        runtime_networks::mark_for_auto_removal(&mut own);
+    } else {
+        own.labels.retain(|key, _| !runtime_networks::is_docker_label(key));
+    }
+    rewrite::rewritten(&stored.value, &own)
 }
 
 /// Writes the `desired` records, and deletes all other shared records among `existing`.

@@ -2,9 +2,9 @@
 
 use model::view::Finding;
 use model::{FindingCode, HostId, Subject};
-use plan::LinkInfo;
 
 use crate::context::Context;
+use crate::interfaces::links;
 use crate::registry::in_use;
 
 /// Length of history at which a warning is due. Trunkline fills a quarter of etcd's default quota with this many.
@@ -87,10 +87,11 @@ pub(super) fn disconnected(cx: &Context) -> Option<Finding> {
         return Some(Finding::new(FindingCode::UnderlayDown, Subject::Host, &cx.this_host.name, problem));
     };
 
-    let LinkInfo { name, up, carrier, .. } = cx.kernel.host_link_by_index(address.link).ok()??;
-    let (state, hint) = if !up {
-        ("is down", format!("run `ip link set {name} up`"))
-    } else if !carrier {
+    let link = cx.kernel.host_link_by_index(address.link).ok()??;
+    let name = &link.name;
+    let (state, hint) = if !link.up {
+        ("is down", links::bring_up_hint(cx, &link))
+    } else if !link.carrier {
         ("has no carrier", "check the cable and the switch port".to_owned())
     } else {
         return None;

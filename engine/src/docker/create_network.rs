@@ -18,9 +18,9 @@ use crate::Error;
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::docker::definition::Definition;
-use crate::docker::{binding, definition, pending_pools, pool, remove_network, runtime_names};
+use crate::docker::{binding, definition, gateway_bridge, pending_pools, pool, remove_network, runtime_names};
 use crate::managers::set::Managers;
-use crate::networks::{create, default_subnet, define, local_parent};
+use crate::networks::{arrival, create, default_subnet, define, local_parent};
 use crate::registry::addresses::address_space::DOCKER_HOST_LABEL;
 use crate::registry::addresses::pools::{PendingPool, PoolId};
 use crate::registry::runtime_networks::{DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL};
@@ -65,6 +65,9 @@ pub(crate) fn bind_network(
         return Ok(NetworkCreated { id: bound.id, warnings: Vec::new() });
     }
 
+    if let Some(name) = &network.existing {
+        arrival::await_network(cx, name);
+    }
     let mut spec = network.spec.clone();
     spec.labels.insert(Runtime::Docker.network_label(), network.id.clone());
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
@@ -121,6 +124,7 @@ fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
 }
 
 fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+    gateway_bridge::reject_overlap(cx, &network.settings, &network.subnets)?;
     if network.settings.dhcp {
         check_pools_unused(cx, &request.definition, Some(network))?;
     }
@@ -153,7 +157,9 @@ fn create(
 fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> Attempt {
     let spec = new_spec(cx, request)?;
     if !spec.subnets.is_empty() {
-        request.definition.check_settings(&spec.resolve()?.settings)?;
+        let resolved = spec.resolve()?;
+        request.definition.check_settings(&resolved.settings)?;
+        gateway_bridge::reject_overlap(cx, &resolved.settings, &resolved.subnets)?;
     }
 
     let named = || cx.registry.lock().networks.named(&spec.name).cloned();

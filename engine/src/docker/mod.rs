@@ -17,6 +17,7 @@ pub(crate) mod create_network;
 mod definition;
 pub(crate) mod dhcp_ipam;
 pub(crate) mod dry_run;
+pub(crate) mod gateway_bridge;
 pub(crate) mod handoff;
 pub(crate) mod handoff_link;
 mod hold;

@@ -17,6 +17,7 @@ use crate::docker::offer::AddressRequest;
 use crate::docker::{offer, pending_pools, runtime_names};
 use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
+use crate::networks::arrival;
 use crate::registry::addresses::pools;
 use crate::registry::addresses::pools::{PendingPool, PoolId};
 use crate::registry::{Registry, runtime_networks};
@@ -80,6 +81,7 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
     };
 
     if let Some(name) = &request.network {
+        arrival::await_network(cx, name);
         let network = cx.registry.lock().network(name)?.clone();
         if !network.settings.dhcp || request.ipv6 {
             return pool_of(&network, requested, request.ipv6);

@@ -2,7 +2,8 @@
 //!
 //! A network that Docker created lives as long as any host's runtime has it, or any container is attached. When the
 //! Docker network that it was created for is removed first, the label `docker.auto_remove` replaces `docker.network`,
-//! and the last user removes it. Other networks never have these labels, so Docker never removes them.
+//! and the last user removes it. The same happens if the creator's host is no longer in the same cluster. Other
+//! networks never have these labels, so Docker never removes them.
 
 use model::{EndpointId, ErrorCode, Network, Runtime};
 
@@ -12,6 +13,7 @@ use crate::docker::binding;
 use crate::endpoints::detach;
 use crate::managers::set::Managers;
 use crate::networks::{podman, remove};
+use crate::registry::addresses::address_space;
 use crate::registry::runtime_networks;
 use crate::registry::runtime_networks::AUTO_REMOVE_LABEL;
 use crate::registry::runtimes::{Binding, BindingState};
@@ -55,10 +57,7 @@ pub(super) fn release_created(cx: &Context, managers: &Managers, network: &Netwo
         return Ok(());
     }
 
-    let released = binding::rewrite_network(cx, network, |record| {
-        record.labels.retain(|key, _| !runtime_networks::is_docker_label(key));
-        record.labels.insert(AUTO_REMOVE_LABEL.into(), "true".into());
-    })?;
+    let released = binding::rewrite_network(cx, network, runtime_networks::mark_for_auto_removal)?;
 
     // The last user may have left before it could see the label.
     if let Some(network) = &released {
@@ -69,13 +68,24 @@ pub(super) fn release_created(cx: &Context, managers: &Managers, network: &Netwo
 
 /// Removes `network` if it has outlived its creator and is unused. Leaves a failure to the next audit.
 fn collect_network(cx: &Context, managers: &Managers, network: &Network) {
-    let collected = binding::read_record(cx, network).and_then(|found| match found {
-        Some((stored, _)) if stored.labels.contains_key(AUTO_REMOVE_LABEL) => remove_if_unused(cx, managers, network),
-        _ => Ok(false),
-    });
-    if let Err(error) = collected {
+    let collect = || {
+        if has_outlived_creator(cx, network)? { remove_if_unused(cx, managers, network) } else { Ok(false) }
+    };
+    if let Err(error) = collect() {
         tracing::info!(network = %network.name, %error, "failed to check whether the network is unused; will retry");
     }
+}
+
+/// Returns whether the Docker network that `network` was created for is gone, or has left the cluster with its host.
+fn has_outlived_creator(cx: &Context, network: &Network) -> Result<bool, Error> {
+    let Some((stored, _)) = binding::read_record(cx, network)? else { return Ok(false) };
+    if !stored.labels.contains_key(&Runtime::Docker.network_label()) {
+        return Ok(stored.labels.contains_key(AUTO_REMOVE_LABEL));
+    }
+
+    let Some(creator) = address_space::origin_of(&stored) else { return Ok(false) };
+    let removal = cx.store.get(&schema::removed_key(&creator));
+    Ok(removal.map_err(cx.records.failed("read the creator of network", &network.name))?.is_some())
 }
 
 /// Removes `network` unless a runtime on any host or an endpoint uses it. Returns whether it is gone.

@@ -97,8 +97,8 @@ fn describe_drift(op: &plan::Op) -> String {
 }
 
 /// Describes a parent interface that is administratively down.
-pub(crate) fn parent_down(parent: &LinkName) -> Problem {
-    let message = format!("parent interface {parent} is down; hint: run `ip link set {parent} up`");
+pub(crate) fn parent_down(parent: &LinkName, hint: &str) -> Problem {
+    let message = format!("parent interface {parent} is down; hint: {hint}");
     Problem::new(FindingCode::ParentDown, message)
 }
 

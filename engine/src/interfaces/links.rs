@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kernel::{Announcement, LinkRef, Netns};
 use model::{Endpoint, EndpointId, ErrorCode, MacAddr, Network};
-use plan::{LinkInfo, LinkPlan, LinkTag, Neighbor, Op, Route};
+use plan::{LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedKind, Op, Route};
 
 use crate::Error;
 use crate::context::Context;
@@ -21,6 +21,23 @@ const CROWDED_HOST: usize = 64;
 pub(crate) const ADDRESS_IN_USE: i32 = 98;
 /// `EEXIST`, returned when an interface, address or route already exists.
 pub(crate) const EXISTS: i32 = 17;
+
+/// Returns the advice for the host's `link`, which is down.
+///
+/// A VLAN cannot come up before the interface below it, and then comes up by itself (`vlan_device_event` in
+/// net/8021q/vlan.c). The advice therefore names the lowest interface that is down.
+pub(crate) fn bring_up_hint(cx: &Context, link: &LinkInfo) -> String {
+    let mut lowest = link.clone();
+    while matches!(lowest.kind, ObservedKind::Vlan(_) | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))
+        && !lowest.lower_elsewhere
+        && let Some(Ok(Some(lower))) = lowest.lower.map(|index| cx.kernel.host_link_by_index(index))
+        && !lower.up
+    {
+        lowest = lower;
+    }
+    let name = lowest.name;
+    format!("run `ip link set {name} up`, and make sure that the host also brings {name} up when it boots")
+}
 
 /// Returns the temporary name of an endpoint's interface before the container runtime moves and renames it.
 pub(crate) fn staged_link_name(endpoint: &EndpointId) -> String {

@@ -162,9 +162,7 @@ fn host_warnings(host: &HostFacts, name: &Name, settings: &Settings, subnets: &[
     if settings.driver.is_overlay() {
         warnings.extend(subnets.iter().filter_map(|subnet| overlap_warning(&subnet.prefix, &host.avoid)));
     }
-    if let Some(link) = &host.facts.down {
-        warnings.push(format!("{link} is down, so the network has no connectivity; hint: run `ip link set {link} up`"));
-    }
+    warnings.extend(host.facts.down.clone());
 
     if let Some(parent) = &host.choice.name
         && let Some(problem) = mistakes::subnet_mismatch(parent, &host.facts, settings, subnets)

@@ -9,7 +9,7 @@ use plan::parent::{HostLinks, ParentChoice};
 use plan::{LinkInfo, ObservedKind, parent};
 
 use crate::context::Context;
-use crate::interfaces::host_ip;
+use crate::interfaces::{host_ip, links};
 use crate::managers::host_access::lan_sources;
 use crate::managers::overlay_access::participation;
 use crate::networks::draft::HostFacts;
@@ -98,7 +98,10 @@ pub(super) fn inspect_host(
     {
         facts.uplinks = uplink::read(cx, name, existing_parent.map(|link| link.index))?;
     }
-    facts.down = lowest.filter(|link| !link.up).map(|link| link.name);
+    if let Some(link) = lowest.filter(|link| !link.up) {
+        let hint = links::bring_up_hint(cx, &link);
+        facts.down = Some(format!("{} is down, so the network has no connectivity; hint: {hint}", link.name));
+    }
 
     let needs_default_subnet = resolved.default_ipv4 || resolved.default_ipv6;
     let avoid = if needs_default_subnet || resolved.settings.driver.is_overlay() {

@@ -24,7 +24,7 @@ pub(crate) struct ParentFacts {
     pub(crate) gateways: Vec<IpAddr>,
     /// Whether the parent is a bridge without a NIC, such as `docker0`.
     pub(crate) is_local_bridge: bool,
-    /// The name of the parent, or of the existing link below it, if that link is down.
+    /// A warning if the parent is down, or the existing link below a parent that has yet to be created.
     pub(crate) down: Option<String>,
     /// The parent in each address family, if the host must route for a new network.
     pub(crate) uplinks: Vec<Uplink>,

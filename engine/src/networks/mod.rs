@@ -11,6 +11,7 @@
 //! What a feature adds to a network, such as an overlay's VXLAN interface, belongs to its module in
 //! [`crate::managers`].
 
+pub(crate) mod arrival;
 pub(crate) mod bridge_vlan;
 pub(crate) mod create;
 pub(crate) mod default_subnet;

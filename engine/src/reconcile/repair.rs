@@ -147,7 +147,7 @@ pub(super) fn parent_problem(cx: &Context, network: &Network) -> Option<Problem>
 
     match cx.kernel.host_link(parent) {
         Ok(Some(link)) if link.up => None,
-        Ok(Some(_)) => Some(findings::parent_down(parent)),
+        Ok(Some(link)) => Some(findings::parent_down(parent, &links::bring_up_hint(cx, &link))),
         Ok(None) => Some(Problem::new(
             FindingCode::ParentMissing,
             format!(

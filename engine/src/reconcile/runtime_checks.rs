@@ -7,7 +7,7 @@ use model::{Endpoint, EndpointId, FindingCode, Network, NetworkSpec, Parent, Sub
 
 use crate::context::Context;
 use crate::endpoints::{detach, target};
-use crate::interfaces::namespaces;
+use crate::interfaces::{links, namespaces};
 use crate::managers::overlay::endpoint_links;
 use crate::managers::set::Managers;
 use crate::networks::define::Action;
@@ -87,7 +87,9 @@ fn check_defined_parent(cx: &Context, definition: &NetworkSpec) -> Vec<Finding> 
 
     match cx.kernel.host_link(&parent) {
         Ok(Some(link)) if !link.up => {
-            vec![findings::parent_down(&parent).into_finding(Subject::Parent, &parent)]
+            vec![
+                findings::parent_down(&parent, &links::bring_up_hint(cx, &link)).into_finding(Subject::Parent, &parent),
+            ]
         }
         Ok(_) => Vec::new(),
         Err(error) => vec![Finding::new(FindingCode::InspectionFailed, Subject::Parent, &parent, error)],

@@ -58,6 +58,12 @@ pub(crate) fn is_docker_label(key: &str) -> bool {
     key.starts_with("docker.")
 }
 
+/// Makes `network` independent of the Docker network that it was created for, and lets its last user remove it.
+pub(crate) fn mark_for_auto_removal(network: &mut Network) {
+    network.labels.retain(|key, _| !is_docker_label(key));
+    network.labels.insert(AUTO_REMOVE_LABEL.into(), "true".into());
+}
+
 pub(crate) fn is_provisional(network: &Network) -> bool {
     network.labels.contains_key(DOCKER_PROVISIONAL_LABEL)
 }

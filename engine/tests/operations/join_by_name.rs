@@ -1,11 +1,13 @@
 //! Tests that Docker's networks join by name across hosts, and live as long as any host has them.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use model::{Container, ErrorCode, NetworkSpec};
 use testkit::until;
 use trunkline_engine::{
-    DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL, Error, PoolRequest, RuntimeEndpoint, RuntimeNetwork,
+    DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL, Error, PoolRequest, RuntimeEndpoint, RuntimeNetwork, transfer,
 };
 
 use crate::assert_error;
@@ -294,4 +296,109 @@ fn host_access_address_of_a_named_network_survives_a_restart() {
     host.restart_standalone();
     assert_eq!(host.engine().network("lan").unwrap().host_addresses, before);
     assert_eq!(host.local.list("claim/").unwrap().0, claims);
+}
+
+#[test]
+fn host_that_has_left_removes_a_network_that_another_host_created() {
+    let cluster = Cluster::new(2);
+    let [creator, leaver] = &cluster.hosts[..] else { unreachable!() };
+    for host in [creator, leaver] {
+        overlay(&["4"], &[]).run(host, "app").unwrap();
+    }
+    cluster.await_sync();
+
+    leaver.stop();
+    transfer::to_standalone(&*leaver.local, false).unwrap();
+    leaver.restart_standalone();
+    assert!(leaver.has_network("app"));
+    down(leaver);
+    assert!(!leaver.has_network("app"));
+}
+
+#[test]
+fn last_host_removes_a_network_whose_creator_has_left() {
+    let cluster = Cluster::new(2);
+    let [creator, other] = &cluster.hosts[..] else { unreachable!() };
+    let up = |host| overlay(&["4"], &[]).run(host, "app").unwrap();
+    up(creator);
+    up(other);
+
+    // A creator that is only switched off still needs its network.
+    creator.stop();
+    down(other);
+    assert_eq!(stored_names(&cluster), ["app"]);
+
+    up(other);
+    until!(other.engine().force_remove_host(&creator.name).is_ok());
+    down(other);
+    assert_eq!(stored_names(&cluster), [""; 0]);
+}
+
+#[test]
+fn network_is_found_although_the_watch_has_yet_to_deliver_it() {
+    let cluster = Cluster::new(2);
+    let [member, client] = &cluster.hosts[..] else { unreachable!() };
+    let select = |name: &str| {
+        let spec = spec("overlay", "", &[], &[]);
+        client.engine().bind_network(&RuntimeNetwork { id: name.into(), existing: Some(name.into()), spec }).map(drop)
+    };
+    let request_pool = |name: &str| {
+        client.engine().request_pool(&PoolRequest { network: Some(name.into()), ..PoolRequest::default() }).map(drop)
+    };
+    let inspect = |name: &str| client.engine().network(name).map(drop);
+    let attach = |name: &str| client.attach(name, name).map(drop);
+    let requests: [&(dyn Fn(&str) -> Result<(), Error> + Sync); 4] = [&select, &request_pool, &inspect, &attach];
+
+    for (number, request) in requests.into_iter().enumerate() {
+        let name = format!("app{number}");
+        assert_error(&request(&name).unwrap_err(), ErrorCode::NetworkNotFound, &[&name]);
+        cluster.await_sync();
+        client.connection.watch_limit.store(0, Ordering::SeqCst);
+        member.engine().create_network(&spec("overlay", &name, &[], &[])).unwrap();
+        std::thread::scope(|scope| {
+            let answer = scope.spawn(|| request(&name));
+            std::thread::sleep(Duration::from_millis(200));
+            client.connection.watch_limit.store(u64::MAX, Ordering::SeqCst);
+            answer.join().unwrap().unwrap();
+        });
+    }
+}
+
+#[test]
+fn overlay_on_the_subnet_of_dockers_gateway_bridge_is_named() {
+    const DOCKERS_NEXT: &str = "172.18.0.0/16";
+    let host = TestHost::standalone();
+    let add_bridge = |name: &str, address: &str| {
+        host.kernel.add_host_link(name, plan::ObservedKind::Bridge);
+        host.kernel.add_host_address(name, address.parse().unwrap());
+    };
+    let warnings = || {
+        let mut found = host.engine().warnings();
+        found.retain(|finding| finding.code.to_string() == "overlay_covers_docker_bridge");
+        Vec::from_iter(found.into_iter().map(|finding| finding.problem))
+    };
+    add_bridge("docker0", "172.17.0.1/16");
+
+    overlay(&["172.19.0.0/16"], &[]).run(&host, "app").unwrap();
+    assert_eq!(warnings(), [""; 0]);
+    down(&host);
+
+    // Docker creates the bridge for the first container.
+    overlay(&[DOCKERS_NEXT], &[]).run(&host, "app").unwrap();
+    assert!(warnings()[0].contains("will probably give docker_gwbridge"), "{:?}", warnings());
+    add_bridge("docker_gwbridge", "172.18.0.1/16");
+    assert!(warnings()[0].contains("172.18.0.0/16 on docker_gwbridge"), "{:?}", warnings());
+    down(&host);
+
+    for subnets in [&[DOCKERS_NEXT], &["172.18.5.0/24"]] {
+        let error = overlay(subnets, &[]).run(&host, "app").unwrap_err();
+        assert_error(&error, ErrorCode::SubnetOverlap, &["docker_gwbridge"]);
+    }
+
+    // Neither an internal overlay nor one without Docker uses that bridge.
+    let mut internal = overlay(&["172.18.5.0/24"], &[]);
+    internal.spec.internal = true;
+    internal.run(&host, "app").unwrap();
+    host.engine().create_network(&spec("overlay", "podman", &["172.18.6.0/24"], &[])).unwrap();
+    assert_eq!(warnings(), [""; 0]);
 }

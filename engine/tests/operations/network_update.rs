@@ -2,6 +2,7 @@
 
 use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
+use model::option::{self, DriverOption, Update, Values};
 use model::request::EndpointSpec;
 use model::update::NetworkUpdate;
 use model::{ErrorCode, FindingCode, NetworkSpec};
@@ -131,6 +132,63 @@ fn allocation_follows_ranges_and_reserved_addresses() {
     }
     fixture.engine.remove_network("n").unwrap();
     fixture.create(&definition("macvlan", &[])).unwrap();
+}
+
+/// Returns a driver that has `option`, the other options that it needs, and a value that differs from its default.
+fn example(option: &DriverOption) -> (&'static str, &'static [(&'static str, &'static str)], String) {
+    let needs: &[_] = match option.key {
+        "dhcp_timeout" | "dhcp_servers" | "dhcp_routes" | "vendor_class" => &[("dhcp", "true")],
+        "export_routes" => &[("ipvlan_mode", "l3")],
+        "vlan_protocol" | "link" => &[("vlan", "5")],
+        "group" => &[("parent", "eth0"), ("group", "239.1.1.2"), ("vxlanid_list", "7")],
+        "remote" => &[("remote", "192.0.2.8"), ("vxlanid_list", "7")],
+        _ => &[],
+    };
+    let value = match (option.key, option.values) {
+        ("mtu", _) => "1400".to_owned(),
+        ("advertise_addr_nmsgs", _) => "0".to_owned(),
+        ("parent" | "link", _) => "eth1".to_owned(),
+        ("ingress_rate" | "egress_rate", _) => "1mbit".to_owned(),
+        ("dhcp_servers" | "floating_ips" | "routers" | "via", _) => "10.1.0.200".to_owned(),
+        ("remote", _) => "192.0.2.7".to_owned(),
+        ("group", _) => "239.1.1.1".to_owned(),
+        (_, Values::Text(_)) => "7".to_owned(),
+        (_, Values::Choice(words)) => words[1].to_owned(),
+        (_, Values::Boolean) => (option.default != Some("true")).to_string(),
+        (_, Values::Number(_, highest)) => highest.min(4790).to_string(),
+    };
+    (option.drivers[0], needs, value)
+}
+
+#[test]
+fn every_option_can_be_updated_exactly_when_its_help_says() {
+    for option in option::TABLE {
+        let (driver, needs, value) = example(option);
+        let request = format!("opt:{}={value}", option.key);
+        let fixture = TestEngine::new();
+        // DHCP allows neither a range nor a gateway.
+        let network = NetworkSpec { ip_ranges: Vec::new(), gateways: Vec::new(), ..definition(driver, needs) };
+        fixture.create(&network).unwrap();
+        attach_statically(&fixture);
+
+        let while_connected = update(&fixture.engine, &request).is_ok();
+        fixture.disconnect("n", "c1").unwrap();
+        let when = match update(&fixture.engine, &request) {
+            Ok(_) if while_connected => Update::Live,
+            Ok(_) => Update::Offline,
+            Err(error) => {
+                assert!(error.to_string().contains(option.key), "{request}: {error}");
+                Update::Fixed
+            }
+        };
+        assert_eq!(when, option.update, "{request}");
+    }
+}
+
+/// Attaches the sandbox `c1` without a DHCP server's help.
+fn attach_statically(fixture: &TestEngine) {
+    fixture.sandbox("c1");
+    fixture.connect("n", "c1", EndpointSpec { ip: Some("10.1.0.10".into()), ..EndpointSpec::default() }).unwrap();
 }
 
 #[test]

@@ -190,8 +190,10 @@ finding_codes! {
             "A container's lookups do not reach the DNS server, so only Docker's or Podman's own server answers them.",
             "Check that `nft` is installed, and restart the `trunkline-dns` service.";
         DnsServersDisagree = "dns_servers_disagree",
-            "A Podman container has a DNS server that does not know the names on all of the container's networks.",
-            "Enable `dns` on the network, and undo any `--dns-add`. A rootless container needs a pod, not a bridge.",
+            "A Podman container has a DNS server that does not know the names on all of the container's networks, or \
+             does not use the server that you chose with `--dns`.",
+            "Enable `dns` on the network, and undo any `--dns-add`. `--dns` needs a bridge with DNS as well. A rootless \
+             container needs a pod, not a bridge.",
             severity: Warning,
             caused_by: [PARENT, ATTACHMENT, DNS_SERVER, &[Self::DnsLookupFailed]];
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
@@ -498,6 +500,16 @@ finding_codes! {
         RangeOverlapsLan = "range_overlaps_lan",
             "A DHCP server on the LAN may lease the network's addresses to other devices.",
             "Choose a range outside the DHCP pool with `trunkline network update --ip-range`, or use DHCP.",
+            severity: Advice;
+        OverlayCoversDockerBridge = "overlay_covers_docker_bridge",
+            "An overlay's subnet overlaps that of `docker_gwbridge`, or probably will once Docker creates that bridge. \
+             Docker cannot start a container that needs both.",
+            "Recreate the network with another subnet, or without `--subnet`.",
+            severity: Warning;
+        DockerIpamNotShared = "docker_ipam_not_shared",
+            "Docker's own IPAM driver assigns the addresses of an overlay that other hosts use too, and does not know \
+             which ones they have taken.",
+            "Recreate the Docker network with `--ipam-driver trunkline`, or with a separate `--ip-range` on each host.",
             severity: Advice;
         PublishedPortsIgnored = "published_ports_ignored",
             "A macvlan or ipvlan container's published port is not available on the host, or not at all.",

@@ -45,7 +45,7 @@ pub enum Update {
     Live,
     /// While the network has no endpoints.
     Offline,
-    /// Never. The option identifies the network's LAN or segment, the source of its addresses, or its encryption.
+    /// Never. The option decides the network's LAN or segment, its driver's mode, its addresses or its encryption.
     Fixed,
 }
 

@@ -42,7 +42,7 @@ options! {
     /// Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or sent
     /// through the external switch (`vepa`). `passthru` dedicates the parent to one container. In `source` mode, a
     /// container receives only from the MAC addresses that you add to its interface
-    MACVLAN_MODE = declaration::option("macvlan_mode", MACVLAN, Choice(MacvlanMode::NAMES), Offline);
+    MACVLAN_MODE = declaration::option("macvlan_mode", MACVLAN, Choice(MacvlanMode::NAMES), Fixed);
 
     /// Queue multicast frames that more than this many containers receive, instead of delivering them immediately. `-1`
     /// disables the queue. Applies to all macvlan interfaces on the parent, and requires Linux 6.4
@@ -64,11 +64,11 @@ options! {
     HOST_ACCESS = declaration::option("host_access", &["macvlan", "overlay"], Boolean, Live);
 
     /// Packets are switched (`l2`), routed (`l3`) or routed through the host's netfilter hooks (`l3s`)
-    IPVLAN_MODE = declaration::option("ipvlan_mode", IPVLAN, Choice(IpvlanMode::NAMES), Offline);
+    IPVLAN_MODE = declaration::option("ipvlan_mode", IPVLAN, Choice(IpvlanMode::NAMES), Fixed);
 
     /// Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or sent
     /// through the external switch (`vepa`)
-    IPVLAN_FLAG = declaration::option("ipvlan_flag", IPVLAN, Choice(IpvlanFlag::NAMES), Offline);
+    IPVLAN_FLAG = declaration::option("ipvlan_flag", IPVLAN, Choice(IpvlanFlag::NAMES), Fixed);
 
     /// Keep a route to each ready container in the host's `route_table`, for a routing daemon such as FRR or BIRD to
     /// announce. Requires a parent and `ipvlan_mode=l3` or `l3s`
@@ -156,10 +156,10 @@ options! {
         .default_note("a free VNI, starting at 256");
 
     /// Add remote containers to the kernel's tables in advance (`eager`) or on first use (`lazy`)
-    PEERS = declaration::option("peers", OVERLAY, Choice(PeersMode::NAMES), Offline);
+    PEERS = declaration::option("peers", OVERLAY, Choice(PeersMode::NAMES), Fixed);
 
     /// UDP port for VXLAN traffic
-    VXLAN_PORT = declaration::option("vxlan_port", OVERLAY, Number(1, 65_535), Offline).default("4789");
+    VXLAN_PORT = declaration::option("vxlan_port", OVERLAY, Number(1, 65_535), Fixed).default("4789");
 
     /// Carry broadcast and multicast traffic between containers on different hosts. The underlay needs no multicast
     /// support. Cannot be combined with `peers=lazy`, `remote` or `group`
@@ -178,11 +178,11 @@ options! {
     VIA = declaration::option("via", &["macvlan", "overlay"], Text("IP[,IP]"), Fixed);
 
     /// Address of the other host in a point-to-point overlay, which needs no shared store. Requires `vxlanid_list`
-    REMOTE = declaration::option("remote", OVERLAY, Text("IP"), Offline);
+    REMOTE = declaration::option("remote", OVERLAY, Text("IP"), Fixed);
 
     /// Underlay multicast group through which hosts find each other, instead of a shared store. Requires `parent` and
     /// `vxlanid_list`. For multicast between containers, see `multicast`
-    GROUP = declaration::option("group", OVERLAY, Text("IP"), Offline);
+    GROUP = declaration::option("group", OVERLAY, Text("IP"), Fixed);
 }
 
 /// The options that the Docker and Podman plugins handle themselves.

@@ -140,3 +140,25 @@ fn arp_between_local_endpoints_is_not_a_conflict() {
     traffic.kill().unwrap();
     traffic.wait().unwrap();
 }
+
+/// Linux answers ARP for all of a container's addresses on each of its interfaces.
+#[test]
+fn container_is_neither_its_own_rival_nor_its_own_copy() {
+    let (switch, host, _neighbor) = lan();
+    host.plug(&switch, "eth1", &Port::Plain).unwrap();
+    let fixture = TestHost::start(&host);
+    fixture.create(NETWORK);
+    fixture.create("-o parent=eth1 --subnet 10.7.0.0/24 second");
+
+    // The runtime's own macvlan driver has given this container its second interface.
+    let migrating = attach(&fixture, 2, 2);
+    ip(&host, &format!("link add link eth0 name old netns {} type macvlan mode bridge", migrating.path().display()));
+    ip(&migrating, "link set old up");
+    ip(&migrating, "address add 192.168.1.200/24 dev old");
+    fixture.check();
+
+    // This one is on two networks whose cards share a switch.
+    let doubled = attach(&fixture, 3, 3);
+    fixture.ok(&fixture.connect_line("second", "", &doubled));
+    fixture.check();
+}

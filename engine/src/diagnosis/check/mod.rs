@@ -11,7 +11,7 @@ use plan::LinkInfo;
 use crate::cluster::hosts::duplicates;
 use crate::context::{Context, this_host};
 use crate::diagnosis::{check_host, settled};
-use crate::docker::{binding, handoff_link, naming, swaps};
+use crate::docker::{binding, gateway_bridge, handoff_link, naming, swaps};
 use crate::endpoints::failed_starts::FailedStarts;
 use crate::endpoints::{evicted, orphans, reloads};
 use crate::integrity::scan;
@@ -55,6 +55,7 @@ pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
         let lacks = uplink::findings(cx, network).unwrap_or_default();
         found.extend(lacks.into_iter().filter(|finding| finding.code.is_warning()));
     }
+    found.extend(gateway_bridge::warnings(cx));
     found.extend(others);
     found.extend(managers.dns.mdns_conflicts(cx));
     found.extend(cx.repairs.findings(Instant::now()));

@@ -64,6 +64,27 @@ fn networks_that_share_a_down_parent_have_one_finding() {
 }
 
 #[test]
+fn fix_for_a_down_vlan_names_the_lowest_interface_that_is_down() {
+    let host = TestHost::new();
+    host.network("macvlan", "n", &[("parent", "eth0.30")]);
+    let hint = || {
+        let found = host.audit();
+        found.into_iter().find(|finding| finding.code == FindingCode::ParentDown).unwrap().hint.unwrap()
+    };
+
+    host.kernel.change_host_link("eth0", |link| link.up = false);
+    host.kernel.change_host_link("eth0.30", |link| link.up = false);
+    assert!(hint().contains("`ip link set eth0 up`"), "{}", hint());
+
+    let options = [("parent".to_owned(), "eth0.30".to_owned())].into();
+    let subnets = vec!["10.8.0.0/24".into()];
+    let spec =
+        model::NetworkSpec { name: "m".into(), driver: "macvlan".into(), subnets, options, ..Default::default() };
+    let warnings = host.engine.plan_network(&spec).unwrap().warnings.concat();
+    assert!(warnings.contains("`ip link set eth0 up`"), "{warnings}");
+}
+
+#[test]
 fn damaged_guard_is_reported() {
     let (host, _) = with_container("macvlan", &[("parent", "eth0"), ("guard", "true")]);
     let cx = &host.engine.cx;

@@ -20,7 +20,7 @@ use crate::endpoints::permission::Caller;
 use crate::endpoints::{permission, reloads, target};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::set::Managers;
-use crate::networks::define;
+use crate::networks::{arrival, define};
 use crate::registry::phase::Phase;
 use crate::views::objects;
 use crate::{Error, ObjectKind, schema, system};
@@ -71,6 +71,7 @@ fn connect(
 ) -> Result<EndpointView, Error> {
     if request.define.is_none() {
         // Resolve the network first, so that a user who swaps the arguments gets an error about the first one.
+        arrival::await_network(cx, network);
         cx.registry.lock().network(network)?;
     }
 

@@ -18,7 +18,7 @@ use model::{
 use plan::LinkInfo;
 
 use crate::context::Context;
-use crate::interfaces::{lan, mac_filter, namespaces};
+use crate::interfaces::{lan, links, mac_filter, namespaces};
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::identity::Identity;
 use crate::managers::dhcp::lease::{HeldLease, MAX_SLEEP};
@@ -56,7 +56,7 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Op
     let link = cx.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))?;
     let lan = lan::lan_interface_on(cx, parent.clone(), driver);
     let Some(link) = link else { return Ok(None) };
-    let Ok(mac) = mac_on_lan(&resolved.name, driver, lan.mac, &link) else { return Ok(None) };
+    let Ok(mac) = mac_on_lan(cx, &resolved.name, driver, lan.mac, &link) else { return Ok(None) };
 
     let client = LeaseClient { vendor_class: settings.vendor_class.clone(), ..LeaseClient::new(mac, lan.mac) };
     let timeout = Duration::from_secs(settings.timeout.into()).min(DISCOVER_TIMEOUT);
@@ -272,7 +272,7 @@ fn lease_client(
     request: &EndpointRequest,
     attachment: &Attachment,
 ) -> Result<LeaseClient, Error> {
-    let mac = mac_on_lan(network.name.as_str(), network.settings.driver, id, parent)?;
+    let mac = mac_on_lan(cx, network.name.as_str(), network.settings.driver, id, parent)?;
     let fallback = identity::is_named(request, attachment).then_some(name);
     let hostname = hostname::at_start(cx, network, request, id, fallback);
     Ok(LeaseClient { mac, id, hostname, vendor_class: client::vendor_class(network, &request.options) })
@@ -317,6 +317,7 @@ fn apply_lease(request: &mut EndpointRequest, network: &Network, parent: &LinkIn
 
 /// Returns the MAC address that an endpoint uses on the wire. Fails if the parent is down.
 pub(super) fn mac_on_lan(
+    cx: &Context,
     network: impl ToString,
     driver: Driver,
     client_id: MacAddr,
@@ -328,8 +329,8 @@ pub(super) fn mac_on_lan(
         return Ok(if driver.traits().has_own_mac { client_id } else { mac });
     }
 
-    let name = &parent.name;
-    let reason = format!("cannot reach a DHCP server because {name} is down; hint: run `ip link set {name} up`");
+    let hint = links::bring_up_hint(cx, parent);
+    let reason = format!("cannot reach a DHCP server because {} is down; hint: {hint}", parent.name);
     Err(client::no_lease(network, reason))
 }
 

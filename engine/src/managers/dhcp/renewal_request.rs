@@ -118,8 +118,8 @@ fn current_client(
     // ipvlan uses the parent's MAC address, which changes if the parent is recreated.
     let client = &held.lease.client;
     let parent = cx.kernel.host_link(&lan.parent).ok().flatten();
-    let mac =
-        parent.and_then(|parent| acquire::mac_on_lan(&network.name, network.settings.driver, client.id, &parent).ok());
+    let mac = parent
+        .and_then(|parent| acquire::mac_on_lan(cx, &network.name, network.settings.driver, client.id, &parent).ok());
     LeaseClient {
         hostname: held.hostname.clone(),
         vendor_class: client::vendor_class(network, &endpoint.options),

@@ -5,17 +5,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kernel::Netns;
 use ledger::Holder;
 use model::view::Finding;
 use model::{Endpoint, EndpointId, FindingCode, MacAddr, Network, Problem, Subject};
 
 use crate::context::Context;
 use crate::context::events::EventKind;
-use crate::interfaces::lan;
+use crate::interfaces::{lan, namespaces, sandbox};
 use crate::managers::probe::duplicates::DuplicateMac;
 use crate::managers::probe::lan_listener::{LanListener, REPLY_WAIT, Replies, Review};
 use crate::managers::probe::{ProbeManager, duplicates, listen};
-use crate::registry::runtime_networks;
+use crate::registry::{Registry, runtime_networks};
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between conflict reports for one endpoint.
@@ -99,14 +100,18 @@ impl ProbeManager {
         let mut others: Replies =
             probe.owners(Duration::ZERO).iter().map(|sender| (sender.address, sender.mac)).collect();
         others.retain(|reply| !is_own(reply));
+        others.retain(|(address, mac)| owners.get(address).is_some_and(|(owner, _)| !has_link_with(cx, owner, *mac)));
         let parent = &lan.interface.parent;
         let on_lan = others.into_iter().map(|(address, mac)| (address, format!("{mac} on {parent}")));
 
         // The probes above cannot tell a container from its twin on another host, which has the same MAC address.
         let mut conflicts = Vec::new();
-        for (address, mac) in duplicates::answers_of_other_machines(cx, network, &addresses).into_iter().filter(is_own)
-        {
+        for (address, mac) in duplicates::answers_of_other_machines(cx, network, &addresses) {
             let Some((endpoint, _)) = owners.get(&address) else { continue };
+            // The container's interface on another card answers from the wire too, but with another MAC address.
+            if !interface_macs(&cx.registry.lock(), endpoint).contains(&mac) {
+                continue;
+            }
             if has_host_specific_mac(cx, network, endpoint) {
                 let container = endpoint.display_name();
                 self.record_sighting(DuplicateMac { network: network.id.clone(), container, address, mac });
@@ -174,19 +179,24 @@ fn record_suspect(cx: &Context, lan: &LanListener, review: &Review, endpoint: &E
 fn macs_of(cx: &Context, endpoint: &Endpoint) -> Vec<MacAddr> {
     let registry = cx.registry.lock();
     let all = registry.endpoints.inside(&endpoint.attachment.namespace).into_iter().chain([endpoint]);
+    all.flat_map(|sibling| interface_macs(&registry, sibling)).collect()
+}
 
-    let mut macs = Vec::new();
-    for sibling in all {
-        if let Some(link) = registry.endpoints.link(&sibling.id)
-            && let Some(current) = link.mac
-        {
-            macs.push(current);
-        }
-        if let Some(assigned) = sibling.ep_iface.mac {
-            macs.push(assigned);
-        }
+/// Returns the current and the assigned MAC address of an endpoint's own interface.
+fn interface_macs(registry: &Registry, endpoint: &Endpoint) -> Vec<MacAddr> {
+    let current = registry.endpoints.link(&endpoint.id).and_then(|link| link.mac);
+    current.into_iter().chain(endpoint.ep_iface.mac).collect()
+}
+
+/// Returns whether the container of `endpoint` has any interface with `mac`. Unlike [`macs_of`], this asks the kernel,
+/// and so also finds the interfaces of other network drivers.
+fn has_link_with(cx: &Context, endpoint: &Endpoint, mac: MacAddr) -> bool {
+    let netns = namespaces::netns_of(&endpoint.attachment);
+    if netns == Netns::Host {
+        return false;
     }
-    macs
+    let links = sandbox::observe_all(cx, &netns).unwrap_or_default();
+    links.iter().any(|link| link.info.lower_elsewhere && link.info.mac == Some(mac))
 }
 
 /// Returns whether the MAC address of `endpoint` derives from this host's ID, so that only a copy of the host can have

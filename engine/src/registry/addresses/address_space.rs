@@ -105,7 +105,7 @@ fn compare(registry: &Registry, origin: Option<&HostId>, new: &NetworkPlacement<
     if created_locally || used_locally { LanRelation::Other } else { LanRelation::Unknown }
 }
 
-fn overlap(a: &IpNet, b: &IpNet) -> bool {
+pub(crate) fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }
 
@@ -122,5 +122,13 @@ pub(crate) fn originates_from(network: &Network, origin: Option<&HostId>) -> boo
     match network.labels.get(DOCKER_HOST_LABEL) {
         Some(host) => host == origin.as_str(),
         None => network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(origin)),
+    }
+}
+
+/// Returns the host that created `network`, if that is recorded.
+pub(crate) fn origin_of(network: &Network) -> Option<HostId> {
+    match network.labels.get(DOCKER_HOST_LABEL) {
+        Some(host) => host.parse().ok(),
+        None => network.subnets.iter().find_map(|subnet| subnet.space.host.clone()),
     }
 }

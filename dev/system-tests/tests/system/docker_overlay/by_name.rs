@@ -3,6 +3,7 @@
 use testkit::{DnsServer, until};
 
 use super::{OVERLAY, node};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
 
@@ -48,6 +49,12 @@ fn same_commands_on_both_hosts_give_one_network_with_names() {
     second.ping("db", "web");
     first.ping("web", &second.docker("inspect -f {{.NetworkSettings.Networks.back.GlobalIPv6Address}} db"));
     until!(count_addresses(first, "tasks.agent") == 2);
+    // Clustered software such as RabbitMQ names its peers by reverse lookup, so both hosts must agree.
+    let address = first.docker("inspect -f {{.NetworkSettings.Networks.front.IPAddress}} web");
+    for (node, client) in [(first, "web"), (second, "api")] {
+        let answer = node.inside(client, &format!("nslookup {address}"));
+        assert!(answer.contains("name = web.front.internal"), "{client}: {answer}");
+    }
     // Containers keep their DNS server when the gateway changes.
     first.ok("network update --gateway 10.9.0.254 back");
     until!(second.docker("exec db ip route").contains("169.254.53.53 via 10.9.0.254"));
@@ -91,4 +98,33 @@ fn networks_that_cannot_join_fail_with_the_fix() {
     second.docker(&format!("{OVERLAY} -o name=app app"));
     second.start_container("--net app", "web");
     assert_eq!(second.endpoints()[0]["network"], "app");
+}
+
+#[test]
+fn dockers_own_ipam_on_two_hosts_is_reported_unless_each_has_a_range() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let nodes = [node(&underlay, &etcd, 0), node(&underlay, &etcd, 1)];
+    let _servers = nodes.each_ref().map(|node| DnsServer::start(&node.daemon, &[]).unwrap());
+    let [first, second] = &nodes;
+    let is_reported = |node: &DockerHost<'_>| {
+        let report = advice::finished_check(&node.daemon, "");
+        assert!(report.success(), "{report}");
+        report.stdout.contains("docker_ipam_not_shared") && report.stdout.contains("--ipam-driver")
+    };
+
+    let create = "network create -d trunkline-overlay --subnet 10.9.0.0/24";
+    first.docker(&format!("{create} app"));
+    first.start_container("--net app", "web");
+    assert!(!is_reported(first));
+    until!(names(second) == ["app"]);
+    second.docker(&format!("{create} app"));
+    assert!(is_reported(second));
+
+    second.docker("network rm app");
+    second.docker(&format!("{create} --ip-range 10.9.0.128/25 --gateway 10.9.0.1 app"));
+    second.start_container("--net app", "db");
+    second.ping("db", "web");
+    assert!(!is_reported(second));
+    until!(is_reported(first));
 }

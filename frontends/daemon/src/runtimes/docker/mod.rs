@@ -84,14 +84,14 @@ pub(crate) fn is_running(socket: &Path) -> bool {
 }
 
 /// Returns the names of Docker's networks that use a Trunkline driver, by ID, or `None` if Docker does not respond.
-pub(crate) fn plugin_networks(socket: &Path) -> Option<BTreeMap<String, String>> {
+pub(crate) fn plugin_networks(socket: &Path) -> Option<BTreeMap<String, objects::NetworkSummary>> {
     if !is_running(socket) {
         return None;
     }
 
     let mut networks = client::Client::new(socket.to_owned()).networks().ok()?;
     networks.retain(|network| network.scope == "local" && network.driver.starts_with("trunkline-"));
-    Some(networks.into_iter().map(|network| (network.id, network.name)).collect())
+    Some(networks.into_iter().map(|network| (network.id.clone(), network)).collect())
 }
 
 /// Starts looking up names through Docker's API `socket`. The lookups stop when the [`watch::Watcher`] is dropped.

@@ -437,6 +437,13 @@ impl NetworkSummary {
         let pools = self.ipam["Config"].as_array().into_iter().flatten();
         pools.filter_map(|pool| pool["Subnet"].as_str()?.parse().ok()).collect()
     }
+
+    /// Returns whether Docker's own IPAM driver assigns addresses from a whole subnet, without an `--ip-range`.
+    pub(crate) fn has_unlimited_default_ipam(&self) -> bool {
+        let has_range = |pool: &Value| pool["IPRange"].as_str().is_some_and(|range| range.parse::<IpNet>().is_ok());
+        let mut pools = self.ipam["Config"].as_array().into_iter().flatten();
+        self.ipam["Driver"] == "default" && !pools.all(has_range)
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]

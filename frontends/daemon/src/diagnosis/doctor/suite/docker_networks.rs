@@ -29,7 +29,40 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
     let socket = cx.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_ref());
     let Some(socket) = socket else { return Outcome::NotApplicable };
 
-    Outcome::Audited(unknown_docker_networks(cx.app, socket))
+    let mut found = unknown_docker_networks(cx.app, socket);
+    found.extend(overlays_with_dockers_ipam(cx, socket));
+    Outcome::Audited(found)
+}
+
+/// Reports the shared overlays on which Docker would assign the same addresses as on another host.
+///
+/// Docker does not tell a driver about `--ip-range`, with which such a network works, so its creation cannot be refused.
+fn overlays_with_dockers_ipam(cx: &RunContext<'_>, socket: &Path) -> Vec<Finding> {
+    let Some(this) = cx.hosts().iter().find(|host| host.this) else { return Vec::new() };
+    let is_shared = |network: &&NetworkView| {
+        let mut creators = network.subnets.iter().filter_map(|used| used.subnet.space.host.as_ref());
+        let is_from_other_host = cx.hosts().len() > 1 && creators.any(|host| *host != this.id);
+        network.settings.driver.has_stored_peers() && (network.peers > 0 || is_from_other_host)
+    };
+    let shared: Vec<&NetworkView> = cx.networks().iter().filter(is_shared).collect();
+    if shared.is_empty() {
+        return Vec::new();
+    }
+
+    let listed = docker::plugin_networks(socket).unwrap_or_default();
+    let problem = "Docker's own IPAM driver does not know which addresses other hosts use on this overlay, so a \
+                   container without --ip can fail to start; hint: create the Docker network again with --ipam-driver \
+                   trunkline, or with a separate --ip-range on each host";
+    let mut found = Vec::new();
+    for (id, network) in cx.diagnosis().docker_networks() {
+        if let Some(docker) = listed.get(&id)
+            && docker.has_unlimited_default_ipam()
+            && shared.iter().any(|shared| shared.id == network)
+        {
+            found.push(Finding::new(FindingCode::DockerIpamNotShared, Subject::Network, &docker.name, problem));
+        }
+    }
+    found
 }
 
 fn find_pruned(cx: &RunContext<'_>, _: &str) -> Outcome {
@@ -133,8 +166,9 @@ fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {
     std::thread::sleep(REMOVAL_DELAY);
 
     let mut found = Vec::new();
-    for (id, name) in list() {
+    for (id, network) in list() {
         if suspects.contains_key(&id) {
+            let name = network.name;
             let problem = format!(
                 "Docker has this network, but the store does not, so its containers cannot start; hint: remove its \
                  containers, run `docker network rm {name}`, and create them again (with Compose, take the project \
