@@ -336,6 +336,7 @@ fn last_host_removes_a_network_whose_creator_has_left() {
 
 #[test]
 fn network_is_found_although_the_watch_has_yet_to_deliver_it() {
+    type Request<'a> = &'a (dyn Fn(&str) -> Result<(), Error> + Sync);
     let cluster = Cluster::new(2);
     let [member, client] = &cluster.hosts[..] else { unreachable!() };
     let select = |name: &str| {
@@ -347,7 +348,7 @@ fn network_is_found_although_the_watch_has_yet_to_deliver_it() {
     };
     let inspect = |name: &str| client.engine().network(name).map(drop);
     let attach = |name: &str| client.attach(name, name).map(drop);
-    let requests: [&(dyn Fn(&str) -> Result<(), Error> + Sync); 4] = [&select, &request_pool, &inspect, &attach];
+    let requests: [Request; 4] = [&select, &request_pool, &inspect, &attach];
 
     for (number, request) in requests.into_iter().enumerate() {
         let name = format!("app{number}");
