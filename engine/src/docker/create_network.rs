@@ -214,7 +214,7 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
     if !placeholders.is_empty() {
         spec.labels.insert(DEFAULT_POOLS_LABEL.into(), placeholders.join(" "));
     }
-    if definition.dhcp
+    if (definition.dhcp || spec.subnets.is_empty())
         && let Some(host) = cx.records.origin()
     {
         spec.labels.insert(DOCKER_HOST_LABEL.into(), host.to_string());

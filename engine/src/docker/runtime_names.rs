@@ -66,8 +66,9 @@ pub(super) fn bound_networks_in(cx: &Context, registry: &Registry) -> Vec<BoundN
 
     let label = Runtime::Docker.network_label();
     for network in registry.ready_networks() {
-        // A network without subnets does not record its host.
-        let is_local = (network.subnets.is_empty() && !network.settings.dhcp)
+        // A network without subnets does not record its host if it was created before that host joined a cluster.
+        let has_no_addresses = network.subnets.is_empty() && !network.settings.dhcp;
+        let is_local = (has_no_addresses && address_space::origin_of(network).is_none())
             || address_space::originates_from(network, cx.records.origin());
         if is_local
             && !trust::is_foreign(registry, network)

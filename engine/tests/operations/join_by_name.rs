@@ -157,6 +157,17 @@ fn conflicting_definition_is_rejected_with_difference() {
 }
 
 #[test]
+fn network_without_addresses_belongs_only_to_the_docker_that_created_it() {
+    let cluster = Cluster::new(2);
+    let [creator, other] = &cluster.hosts[..] else { unreachable!() };
+    macvlan(&[], &[]).run(creator, "frames").unwrap();
+    cluster.await_network("frames");
+    assert_eq!(creator.engine().bound_networks().len(), 1);
+    // Otherwise, that host would report that its Docker has lost the network, and suggest removing it.
+    assert_eq!(other.engine().bound_networks().len(), 0);
+}
+
+#[test]
 fn networks_never_join_by_definition_alone() {
     let cluster = Cluster::new(2);
     let [first, second] = &cluster.hosts[..] else { unreachable!() };

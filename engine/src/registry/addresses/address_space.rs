@@ -109,7 +109,9 @@ pub(crate) fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }
 
-/// The label with the ID of the host whose Docker created a DHCP network. Any host may be first to learn its subnet.
+/// The label with the ID of the host whose Docker created a network, if no subnet shows that.
+///
+/// Such a network either has no addresses, or uses DHCP, where any host may be first to learn its subnet.
 pub(crate) const DOCKER_HOST_LABEL: &str = "docker.host";
 
 /// Returns whether `network` was created on the host `origin`. Without an origin, every network matches.
