@@ -192,8 +192,8 @@ finding_codes! {
         DnsServersDisagree = "dns_servers_disagree",
             "A Podman container has a DNS server that does not know the names on all of the container's networks, or \
              does not use the server that you chose with `--dns`.",
-            "Enable `dns` on the network, and undo any `--dns-add`. `--dns` needs a bridge with DNS as well. A rootless \
-             container needs a pod, not a bridge.",
+            "Enable `dns` on the network, and undo any `--dns-add`. `--dns` needs a bridge with DNS as well. A \
+             rootless container needs a pod, not a bridge.",
             severity: Warning,
             caused_by: [PARENT, ATTACHMENT, DNS_SERVER, &[Self::DnsLookupFailed]];
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
@@ -509,7 +509,8 @@ finding_codes! {
         DockerIpamNotShared = "docker_ipam_not_shared",
             "Docker's own IPAM driver assigns the addresses of an overlay that other hosts use too, and does not know \
              which ones they have taken.",
-            "Recreate the Docker network with `--ipam-driver trunkline`, or with a separate `--ip-range` on each host.",
+            "Recreate the Docker network with `--ipam-driver trunkline`, or with the same `--gateway` and a separate \
+             `--ip-range` on each host.",
             severity: Advice;
         PublishedPortsIgnored = "published_ports_ignored",
             "A macvlan or ipvlan container's published port is not available on the host, or not at all.",

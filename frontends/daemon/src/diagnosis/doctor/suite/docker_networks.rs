@@ -36,7 +36,7 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
 
 /// Reports the shared overlays on which Docker would assign the same addresses as on another host.
 ///
-/// Docker does not tell a driver about `--ip-range`, with which such a network works, so its creation cannot be refused.
+/// Such a network works with `--ip-range`, about which Docker does not tell a driver, so its creation is not refused.
 fn overlays_with_dockers_ipam(cx: &RunContext<'_>, socket: &Path) -> Vec<Finding> {
     let Some(this) = cx.hosts().iter().find(|host| host.this) else { return Vec::new() };
     let is_shared = |network: &&NetworkView| {
@@ -52,7 +52,7 @@ fn overlays_with_dockers_ipam(cx: &RunContext<'_>, socket: &Path) -> Vec<Finding
     let listed = docker::plugin_networks(socket).unwrap_or_default();
     let problem = "Docker's own IPAM driver does not know which addresses other hosts use on this overlay, so a \
                    container without --ip can fail to start; hint: create the Docker network again with --ipam-driver \
-                   trunkline, or with a separate --ip-range on each host";
+                   trunkline, or with the same --gateway and a separate --ip-range on each host";
     let mut found = Vec::new();
     for (id, network) in cx.diagnosis().docker_networks() {
         if let Some(docker) = listed.get(&id)
