@@ -159,7 +159,7 @@ fn vlan_option_allows_custom_parent_name() {
     fixture.check();
     fixture.disconnect("db", &sandbox);
     fixture.remove("db");
-    assert_eq!(host.links().unwrap(), ["lo", "bar", "baz", "eth0"]);
+    assert_eq!(host.links().unwrap(), ["lo", "eth0", "bar", "baz"]);
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn vlan_parent_works_on_bond() {
     fixture.check();
     fixture.disconnect("bonded", &sandbox);
     fixture.remove("bonded");
-    assert_eq!(host.links().unwrap(), ["lo", "bond0", "eth0"]);
+    assert_eq!(host.links().unwrap(), ["lo", "eth0", "bond0"]);
 }
 
 /// Without teamd, a team interface forwards nothing and needs its carrier set manually, but is still a valid parent.
