@@ -264,7 +264,8 @@ pub(super) fn reconcile_staged(
 
         let moved = Endpoint { attachment, ..endpoint.clone() };
         cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
-        links::watch_and_announce(cx, network, &moved, &LinkRef::from(&link.info));
+        links::watch_sandbox_of(cx, &moved);
+        announce_once_up(cx, network, &moved, &link.info);
         // The managers configure all of the endpoint's interfaces together.
         let connected = managers.egress.repair_link(cx, network, &moved);
         // The reading above cannot be shared. It precedes the watch, so no event would report what it has missed.
@@ -274,6 +275,22 @@ pub(super) fn reconcile_staged(
         return connected.and(configured).and(repaired);
     }
     managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint))
+}
+
+/// Announces the addresses of a moved `link`, or notes that this is still to do.
+///
+/// Docker renames the link and brings it up only after the move. On a busy host, that can take long enough for all
+/// announcements to be lost, and the LAN would go on sending to the previous owner of the address.
+fn announce_once_up(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkInfo) {
+    let mut registry = cx.registry.lock();
+    let mut progress = registry.endpoints.handoff_progress(&endpoint.id);
+    progress.needs_announcement = !link.up;
+    registry.endpoints.set_handoff_progress(&endpoint.id, progress);
+    drop(registry);
+
+    if link.up {
+        links::announce(cx, network, endpoint, &LinkRef::from(link));
+    }
 }
 
 fn reconcile_live(
@@ -298,6 +315,10 @@ fn reconcile_live(
     };
 
     cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
+    let progress = cx.registry.lock().endpoints.handoff_progress(&endpoint.id);
+    if progress.needs_announcement {
+        announce_once_up(cx, network, endpoint, &link.info);
+    }
     let lowered = lower_overlay_mtu(cx, managers, network, endpoint, &link);
     let configured = hold::configure_moved_link(cx, managers, network, endpoint, &link.info, Duration::ZERO);
     let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint));

@@ -85,7 +85,9 @@ pub(super) fn configure_moved_link(
 
     let Some(links) = await_final_name(cx, endpoint, timeout)? else { return Ok(()) };
     let egress_port = links.docker_egress.as_ref().map(|egress| egress.port.index);
-    let progress = HandoffProgress { is_held: release.is_some(), is_configured: true, egress_port };
+    let is_held = release.is_some();
+    let needs_announcement = !is_held && cx.registry.lock().endpoints.handoff_progress(&endpoint.id).needs_announcement;
+    let progress = HandoffProgress { is_held, is_configured: true, egress_port, needs_announcement };
     cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
     sandbox_setup::configure_links(cx, managers, network, endpoint, &links)?;
 

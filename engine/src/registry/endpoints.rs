@@ -33,6 +33,8 @@ pub(crate) struct HandoffProgress {
     pub(crate) is_configured: bool,
     /// The index of the port on `docker_gwbridge` that the sandbox had at that time.
     pub(crate) egress_port: Option<u32>,
+    /// Whether Docker has moved the link, but its addresses have yet to be announced.
+    pub(crate) needs_announcement: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -6,8 +6,9 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use packet::{Frame, Payload};
 use serde_json::{Value, json};
-use testkit::{Host, TestDaemon};
+use testkit::{Host, TestDaemon, until};
 
 /// Sends a plugin request and returns the HTTP status and body.
 fn call(plugins: &Path, plugin: &str, method: &str, body: &Value) -> (u16, String) {
@@ -118,12 +119,16 @@ fn run_lifecycle(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     assert_eq!(plugins.json("endpoint ls")[0]["path"], json!(sandbox.path()), "{}", plugins.daemon.log());
+    let wire = host.capture("eth0").unwrap();
     for line in
         [format!("link set {link} name eth0"), "address add 10.1.0.7/24 dev eth0".into(), "link set eth0 up".into()]
     {
         sandbox.run("ip", line.split(' ')).unwrap();
     }
     assert_eq!(plugins.json("endpoint ls")[0]["link"], "eth0");
+    // On a busy host, Docker can be this late too. The LAN must still learn where the address is now.
+    let is_announcement = |frame: &Frame| matches!(frame.payload, Payload::Arp(arp) if arp.sender == arp.target);
+    until!(wire.count(is_announcement) > 0);
     // Docker manages the interface's addresses, so the daemon reports changes to them but does not revert them.
     sandbox.run("ip", ["address", "del", "10.1.0.7/24", "dev", "eth0"]).unwrap();
     sandbox.run("ip", ["address", "add", "10.1.0.99/24", "dev", "eth0"]).unwrap();
