@@ -1,5 +1,7 @@
 //! Every command that takes a container accepts the same names.
 
+use testkit::{DnsServer, until};
+
 use crate::fixtures::cluster::{Cluster, Underlay};
 
 /// Starts the container `name` on `host`, with an alias like the one that Compose gives a service.
@@ -40,13 +42,17 @@ fn commands_accept_the_same_names_and_prefer_the_local_container() {
             assert!(!text.contains("shop-db-2"), "{output}");
         }
     }
+    // A destination's name counts only if the source can resolve it, which takes the DNS server.
+    let _dns = DnsServer::start(&cluster.daemons[0], &[]).unwrap();
+    cluster.ok(0, "run -d --net net --name client --ip 10.9.0.30 sleep 3600");
+    until!(cluster.cli(0, "exec client getent hosts shop-db-2").success());
     for name in ["shop-db-1", "10.9.0.20", &id[..12]] {
-        let text = cluster.ok(0, &format!("explain -v c0 {name}"));
+        let text = cluster.ok(0, &format!("explain -v client {name}"));
         assert!(text.contains("shop-db-1 on h0") && !text.contains("shop-db-2"), "{text}");
     }
     // As a destination, a shared name stands for all of its containers, as it does in DNS.
     for name in ["db", "db.net"] {
-        let text = cluster.ok(0, &format!("explain c0 {name}"));
+        let text = cluster.ok(0, &format!("explain client {name}"));
         assert!(text.contains("shop-db-1 on h0: reachable") && text.contains("shop-db-2 on h1: reachable"), "{text}");
     }
     cluster.assert_fails(0, "exec c1 true", &["c1 is on host h1"]);

@@ -6,7 +6,8 @@ use crate::explain::table::{Fault, fails};
 pub(super) const ALL: &[Fault] = &[
     Fault {
         name: "a firewall in the container",
-        path: "ov2 ov1:80",
+        // This is the address of ov1. The lab has no DNS server on h2, so ov2 cannot resolve the name.
+        path: "ov2 10.9.0.2:80",
         inject: &[Sh("ov1", "drop inet input tcp dport 80")],
         undo: &[Sh("ov1", "undrop inet")],
         expect: fails("firewall", "firewall_drop").at("ov1").showing(&["inet f c"]),
