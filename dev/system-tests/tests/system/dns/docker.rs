@@ -237,7 +237,7 @@ fn redirect_works_with_the_rules_for_a_user_namespace() {
     assert!(web.run("nft delete table inet trunkline-dns").success());
     host.run("nsenter", ["-n", "-t", &web.2, "nft", rules.as_str()]).unwrap();
     web.expect("far", "10.9.0.50");
-    web.expect("-x 10.9.0.51", "web.app.");
+    web.expect("-x 10.9.0.51", "web.app.internal.");
     assert_eq!(web.look_up_often("far"), BTreeSet::from([vec![10, 9, 0, 50]]));
 
     // A client that keeps its port must not stay with a dead server.

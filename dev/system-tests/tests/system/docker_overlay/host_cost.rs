@@ -63,7 +63,8 @@ fn docker_host_has_only_the_chains_of_the_features_in_use() {
 #[test]
 fn other_runtimes_need_chains_only_for_egress_and_host_access() {
     let egress = ["egress input", "egress prerouting"];
-    let both = ["egress input", "egress prerouting", "host-access input", "host-access prerouting"];
+    let both =
+        ["egress input", "egress prerouting", "host-access input", "host-access output", "host-access prerouting"];
     for (flags, chains) in [("--internal", &[][..]), ("", &egress), ("-o host_access=true", &both)] {
         Lab::run(1, &format!("-o encrypted {flags}"), |lab| {
             let _web = lab.container(0, "web", (9, 10));

@@ -85,7 +85,7 @@ fn verdict_claims_only_what_was_verified() {
 #[test]
 fn configuration_is_unchanged_even_after_a_crash() {
     Lab::run(Runtime::Run, &["ov1", "ov2", "lan1"], |lab| {
-        let paths = ["ov1 ov2:80", "-6 ov2 ov1", "ov1 www.example.com:80", "h2 h1:8081", "lan1 203.0.113.10:80"];
+        let paths = ["ov1 ov2:80", "-6 ov1 ov2", "ov1 www.example.com:80", "h2 h1:8081", "lan1 203.0.113.10:80"];
         for path in &paths {
             until!(flows(lab, path));
         }

@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Stdio};
 
-use testkit::{Host, StoreServer, WebServer, until};
+use testkit::{DnsServer, Host, StoreServer, WebServer, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 
@@ -39,6 +39,7 @@ fn follows_attach_detach_host_loss_and_store_outage() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);
     let mut cluster = Cluster::start(&underlay, &etcd);
+    let _dns = DnsServer::start(&cluster.daemons[0], &[]).unwrap();
     // Most names cannot contain markup, but those of auxiliary addresses can.
     let hostile = "--aux-address <script>alert(1)</script>=10.9.0.5";
     cluster.ok(0, &format!("network create -d overlay --internal --subnet 10.9.0.0/24 {hostile} net"));
