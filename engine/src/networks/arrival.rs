@@ -1,7 +1,7 @@
 //! Waits for a network that another host has only just created.
 //!
 //! The registry learns of it through the store's watch, which takes a moment to reach a distant host. A script that
-//! creates a network on one host and uses it on the next would otherwise be told that it does not exist.
+//! creates a network on one host and uses it on the next would otherwise fail with `network_not_found`.
 
 use std::time::{Duration, Instant};
 

@@ -157,7 +157,7 @@ fn container_is_neither_its_own_rival_nor_its_own_copy() {
     ip(&migrating, "address add 192.168.1.200/24 dev old");
     fixture.check();
 
-    // This one is on two networks whose cards share a switch.
+    // This one is on two networks whose parent interfaces are on the same switch.
     let doubled = attach(&fixture, 3, 3);
     fixture.ok(&fixture.connect_line("second", "", &doubled));
     fixture.check();

@@ -277,7 +277,7 @@ mod tests {
     use crate::testing::test_host::TestHost;
 
     #[test]
-    fn podman_replica_without_labels_is_told_about_the_socket() {
+    fn hint_for_a_podman_replica_without_labels_names_the_socket() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let holder = host.attach(&network, "holder").ips(&network)[0];

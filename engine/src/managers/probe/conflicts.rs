@@ -108,7 +108,7 @@ impl ProbeManager {
         let mut conflicts = Vec::new();
         for (address, mac) in duplicates::answers_of_other_machines(cx, network, &addresses) {
             let Some((endpoint, _)) = owners.get(&address) else { continue };
-            // The container's interface on another card answers from the wire too, but with another MAC address.
+            // The container's interface on another parent answers from the wire too, but with another MAC address.
             if !interface_macs(&cx.registry.lock(), endpoint).contains(&mac) {
                 continue;
             }

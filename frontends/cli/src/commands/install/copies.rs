@@ -27,7 +27,7 @@ pub(super) fn write(original: &Path, destination: &Path) -> io::Result<()> {
     copied
 }
 
-/// Returns whether the file at `path` is a copy that [`remember`] has listed, and that nobody has replaced since.
+/// Returns whether the file at `path` is a copy that [`remember`] has listed, and that has not been replaced since.
 pub(super) fn is_listed(root: &Root, path: &Path) -> io::Result<bool> {
     Ok(read_list(root)?.contains(&entry(root, path)?))
 }
