@@ -60,7 +60,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if args.benchmark == Benchmark::Instructions {
         return count_instructions(command, &variables);
     }
-    vm::run_on_suitable_kernel(command, &variables, false)
+    lab::run(command, &variables)
 }
 
 /// Runs `command` on the newest kernel of the tests, with a clock that counts instructions.

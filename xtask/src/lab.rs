@@ -1,11 +1,11 @@
 //! The environment in which demos, benchmarks and system tests run, and what it requires of this machine.
 
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 use crate::setup::{self, services};
-use crate::{cargo, process, progress, sudo};
+use crate::{cargo, process, progress, sudo, supervisor};
 
 /// Checks that this machine has apt, and that root can create namespaces, which it cannot in an ordinary container.
 pub(crate) fn require() -> Result<(), Error> {
@@ -54,6 +54,12 @@ pub(crate) fn wrap(command: Vec<String>) -> Result<Vec<String>, Error> {
         return Ok(command);
     }
     Ok(prefix.into_iter().chain(command).collect())
+}
+
+/// Runs `command` as root in the environment of [`wrap`], with more `variables`, and returns its exit code.
+pub(crate) fn run(command: Vec<String>, variables: &[(&str, PathBuf)]) -> Result<u8, Error> {
+    let mut command = sudo::elevate(supervisor::command(&wrap(command)?).envs(variables.iter().cloned()));
+    process::status(&mut command).map(process::exit_code)
 }
 
 /// Returns a command that runs `command` with only a loopback interface, away from this machine's ports and firewall.

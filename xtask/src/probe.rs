@@ -1,4 +1,4 @@
-//! Checks whether the host kernel can run the `vm::` tests or the tour, by creating the interface types that they need.
+//! Checks whether the host kernel can run the `vm::` tests or a demo, by creating the interface types that they need.
 
 use std::process::Stdio;
 
@@ -34,6 +34,12 @@ pub(crate) fn full_kernel() -> Result<bool, Error> {
 /// Returns whether this kernel has macvlan, ipvlan and 802.1Q.
 pub(crate) fn trunk() -> Result<bool, Error> {
     can_create(&["ipvlan", "8021q"], TRUNK_LINKS)
+}
+
+/// Returns whether this kernel also has the dummy interfaces and the VLAN-aware bridges that the LAN demo needs.
+pub(crate) fn lan_demo() -> Result<bool, Error> {
+    let script = "ip link add d0 type dummy && ip link add s0 type bridge vlan_filtering 1";
+    Ok(trunk()? && can_create(&["dummy numdummies=0"], script)?)
 }
 
 fn can_create(modules: &[&str], script: &str) -> Result<bool, Error> {

@@ -4,34 +4,27 @@
 
 #![forbid(unsafe_code)]
 
-mod cleanup;
 mod docker;
-mod fixture;
-mod ipam;
-mod ipvlan;
-mod macvlan;
+mod lan;
 mod mdns;
+mod options;
 mod overlay;
 mod player;
 mod prerequisites;
-mod restart;
-mod routed;
+mod runtime;
 mod shell;
 mod signals;
 mod svg;
-mod tools;
+mod terminal;
 mod tour;
-mod trunk;
+mod vm;
 mod web;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Instant;
 
 use clap::Parser;
-use fixture::Fixture;
-use player::Player;
-use testkit::TestDaemon;
+use options::Options;
 
 #[derive(Debug, Parser)]
 #[command(name = "trunkline-demo", version, about = "Run a Trunkline demo in private network namespaces")]
@@ -39,13 +32,11 @@ enum Command {
     /// A short tour with Docker: macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
     Tour(tour::Args),
     /// The tour's chapter about the VLAN trunk, for a virtual machine
-    Trunk {
-        /// Use `trunkline run` instead of Docker
-        #[arg(long)]
-        without_docker: bool,
-    },
-    /// macvlan, ipvlan and VLAN trunks in depth
-    Lan,
+    TourInVm(vm::Args),
+    /// The slides' Docker commands: macvlan, ipvlan L2 and L3, and VLAN trunks
+    Lan(Options),
+    /// The chapters of the LAN demo, for a virtual machine
+    LanInVm(vm::Args),
     /// An overlay between two Docker hosts with Consul, observed by a Serf agent
     Overlay,
     /// A root shell on two hosts with Docker and Trunkline, a router and a laptop
@@ -66,8 +57,9 @@ enum Command {
 fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Tour(args) => tour::run(&args),
-        Command::Trunk { without_docker } => tour::trunk_vm::run_alone(without_docker).map_err(Into::into),
-        Command::Lan => lan().map_err(Into::into),
+        Command::TourInVm(args) => tour::trunk::run_in_vm(&args).map_err(Into::into),
+        Command::Lan(options) => lan::run(&options),
+        Command::LanInVm(args) => lan::run_in_vm(&args).map_err(Into::into),
         Command::Overlay => overlay::overlay().map_err(Into::into),
         Command::Shell { package } => shell::run(&package),
         Command::Web { listen } => web::run(&listen),
@@ -83,39 +75,4 @@ fn main() -> ExitCode {
 
 fn print_error(line: &str) {
     eprintln!("trunkline-demo: {line}");
-}
-
-fn lan() -> Result<u8, testkit::Error> {
-    let missing = prerequisites::missing()?;
-    if !missing.is_empty() {
-        for line in &missing {
-            print_error(line);
-        }
-        return Ok(1);
-    }
-    let started = Instant::now();
-    let fixture = Fixture::build()?;
-    let daemon = TestDaemon::start(&fixture.host)?;
-    let mut player = Player::new(vec![daemon]);
-    let outcome = play(&mut player, &fixture);
-    if let Err(error) = outcome {
-        player.record_abort(&error);
-    }
-    Ok(player.summary(started.elapsed()))
-}
-
-fn play(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), testkit::Error> {
-    let links = fixture::show(player, fixture)?;
-    macvlan::bridge(player, fixture)?;
-    macvlan::routed_without_nat(player, fixture)?;
-    restart::under_traffic(player, fixture)?;
-    tools::run_diagnostics(player, fixture)?;
-    macvlan::host_access(player, fixture)?;
-    ipam::ip_range(player)?;
-    ipam::aux_address(player)?;
-    ipvlan::l2(player, fixture)?;
-    trunk::manual_vlan(player, fixture)?;
-    trunk::automatic_vlan(player, fixture)?;
-    routed::dual_stack(player, fixture)?;
-    cleanup::remove_all(player, fixture, &links)
 }

@@ -6,10 +6,14 @@ use std::time::{Duration, Instant};
 
 use testkit::{Error, Host, Output, TestDaemon};
 
+use crate::runtime::Runtime;
+use crate::terminal::Terminal;
+
 /// The time limit for a change to reach another host on a busy machine.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The starts of the lines that report checks.
+/// The starts of the headings, and of the lines that report checks.
+const HEADING: &str = "=== ";
 const PASSED: &str = "    ok: ";
 const FAILED: &str = "    FAILED: ";
 
@@ -18,6 +22,7 @@ pub(super) struct Player<'l> {
     daemons: Vec<TestDaemon<'l>>,
     /// The index of the daemon on the selected host.
     current: usize,
+    runtime: Runtime,
     sections: usize,
     checks: usize,
     failures: Vec<String>,
@@ -31,6 +36,7 @@ impl<'l> Player<'l> {
         Self {
             daemons,
             current: 0,
+            runtime: Runtime::Docker,
             sections: 0,
             checks: 0,
             failures: Vec::new(),
@@ -51,6 +57,15 @@ impl<'l> Player<'l> {
         self.print(explanation);
     }
 
+    /// Selects the program that runs the Docker commands from now on.
+    pub(super) fn set_runtime(&mut self, runtime: Runtime) {
+        self.runtime = runtime;
+    }
+
+    pub(super) fn runtime(&self) -> Runtime {
+        self.runtime
+    }
+
     pub(super) fn has_fallen_back(&self) -> bool {
         self.has_fallen_back
     }
@@ -59,13 +74,14 @@ impl<'l> Player<'l> {
         !self.failures.is_empty()
     }
 
-    /// Prints a line from another player, and counts it if it reports a check.
+    /// Prints a line from another player, and counts it if it is a heading or reports a check.
     pub(super) fn replay(&mut self, line: &str) {
         if let Some(description) = line.strip_prefix(PASSED) {
             self.expect(description, true);
         } else if let Some(description) = line.strip_prefix(FAILED) {
             self.expect(description, false);
         } else {
+            self.sections += usize::from(line.starts_with(HEADING));
             self.print(line);
         }
     }
@@ -107,7 +123,7 @@ impl<'l> Player<'l> {
     pub(super) fn section(&mut self, title: &str) {
         self.sections += 1;
         self.print("");
-        self.print(format!("=== {}. {title} ===", self.sections));
+        self.print(format!("{HEADING}{}. {title} ===", self.sections));
     }
 
     /// Prints an explanation as a shell comment.
@@ -120,12 +136,28 @@ impl<'l> Player<'l> {
         print_line(format_args!("  [{source}] {description}"));
     }
 
-    /// Prints a shell command, and runs it on the selected host.
-    fn type_command(&mut self, line: &str) -> Result<Output, Error> {
+    /// Prints a shell command after the selected host's prompt, and returns the script that runs it.
+    fn show_command(&mut self, line: &str) -> Result<String, Error> {
+        let line = self.runtime.translate(line);
         let host = self.daemon()?.host().name();
         self.print(format!("{host}$ {line}"));
         // The host's home directory is private, whereas a file in the current directory would be left in the clone.
-        self.daemon()?.shell(&format!("cd || exit\n{line}"))
+        Ok(format!("cd || exit\n{line}"))
+    }
+
+    /// Prints a shell command, and starts it on a terminal of the selected host.
+    pub(super) fn start_on_terminal(&mut self, line: &str) -> Result<Terminal, Error> {
+        let script = self.show_command(line)?;
+        Terminal::start(self.daemon()?, &script)
+    }
+
+    /// Prints a shell command, and runs it on the selected host. It gets a terminal if it asks Docker for one.
+    fn type_command(&mut self, line: &str) -> Result<Output, Error> {
+        if line.contains(" -it ") {
+            return self.start_on_terminal(line)?.wait();
+        }
+        let script = self.show_command(line)?;
+        self.daemon()?.shell(&script)
     }
 
     /// Runs a shell command on the selected host and prints it with its output.
@@ -207,6 +239,16 @@ impl<'l> Player<'l> {
         self.expect(&format!("the demo runs to completion ({error})"), false);
     }
 
+    /// Prints the log of each daemon, which helps to explain a failed check.
+    pub(super) fn print_logs(&self) {
+        for daemon in &self.daemons {
+            print_line(format_args!("Daemon log on {}:", daemon.host().name()));
+            for line in daemon.log().lines() {
+                print_line(format_args!("  {line}"));
+            }
+        }
+    }
+
     /// Prints a summary of the checks and returns the exit code.
     pub(super) fn summary(&self, elapsed: Duration) -> u8 {
         let passed = self.checks - self.failures.len();
@@ -217,12 +259,7 @@ impl<'l> Player<'l> {
             for failure in &self.failures {
                 print_line(format_args!("  {failure}"));
             }
-            for daemon in &self.daemons {
-                print_line(format_args!("Daemon log on {}:", daemon.host().name()));
-                for line in daemon.log().lines() {
-                    print_line(format_args!("  {line}"));
-                }
-            }
+            self.print_logs();
         }
         print_line(format_args!("{passed} of {all} checks passed in {:.1} s", elapsed.as_secs_f64()));
         u8::from(self.has_failed())

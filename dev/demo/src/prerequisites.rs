@@ -2,10 +2,6 @@
 
 use testkit::{Error, Host, Switch};
 
-/// The binaries that the LAN demo requires, and their Debian packages.
-const PROGRAMS: &[(&str, &str)] =
-    &[("ip", "iproute2"), ("ping", "iputils-ping"), ("nmap", "nmap"), ("fping", "fping"), ("traceroute", "traceroute")];
-
 /// The interface types that this kernel can create.
 #[expect(clippy::struct_excessive_bools, reason = "independent features")]
 pub(super) struct KernelSupport {
@@ -32,8 +28,7 @@ impl KernelSupport {
 
     /// Names what the README's trunk needs and this kernel lacks, such as "ipvlan and 802.1Q".
     pub(super) fn missing_for_trunk(&self) -> Option<String> {
-        let missing = absent(&[(self.has_macvlan, "macvlan"), (self.has_ipvlan, "ipvlan"), (self.has_vlans, "802.1Q")]);
-        (!missing.is_empty()).then(|| missing.join(" and "))
+        absent(&[(self.has_macvlan, "macvlan"), (self.has_ipvlan, "ipvlan"), (self.has_vlans, "802.1Q")])
     }
 }
 
@@ -45,24 +40,14 @@ fn can_create(host: &Host, arguments: &str) -> Result<bool, Error> {
     Ok(is_created)
 }
 
-/// Returns the names of the features that are not present.
-fn absent(features: &[(bool, &'static str)]) -> Vec<&'static str> {
-    features.iter().filter(|(is_present, _)| !is_present).map(|(_, name)| *name).collect()
-}
-
-/// Returns error messages for the LAN demo's missing prerequisites.
-pub(super) fn missing() -> Result<Vec<String>, Error> {
-    if let Some(line) = programs_missing(PROGRAMS) {
-        return Ok(vec![line]);
+/// Lists the features that are not present, or returns `None` if all are.
+fn absent(features: &[(bool, &str)]) -> Option<String> {
+    let names: Vec<&str> = features.iter().filter(|(is_present, _)| !is_present).map(|(_, name)| *name).collect();
+    let (last, others) = names.split_last()?;
+    if others.is_empty() {
+        return Some((*last).to_owned());
     }
-    let modules = modules_missing()?;
-    if modules.is_empty() {
-        return Ok(Vec::new());
-    }
-    Ok(vec![format!(
-        "the kernel does not support {}; hint: use `cargo xtask demo lan` to run the demo in a virtual machine",
-        modules.join(", ")
-    )])
+    Some(format!("{} and {last}", others.join(", ")))
 }
 
 /// Returns an error message that lists the missing binaries, or `None` if all are installed.
@@ -81,14 +66,14 @@ fn installed(program: &str) -> bool {
     std::env::split_paths(testkit::PATH).any(|directory| directory.join(program).is_file())
 }
 
-/// Lists the kernel features that the LAN demo needs and this kernel lacks.
-fn modules_missing() -> Result<Vec<&'static str>, Error> {
+/// Names what the LAN demo needs and this kernel lacks.
+pub(super) fn missing_for_lan() -> Result<Option<String>, Error> {
     let kernel = KernelSupport::probe()?;
     Ok(absent(&[
-        (kernel.has_dummy, "dummy interfaces (module dummy)"),
-        (kernel.has_macvlan, "macvlan interfaces (module macvlan)"),
-        (kernel.has_ipvlan, "ipvlan interfaces (module ipvlan)"),
-        (kernel.has_vlans, "802.1Q interfaces (module 8021q)"),
-        (Switch::new().is_ok(), "bridges with VLAN filtering (module bridge, CONFIG_BRIDGE_VLAN_FILTERING)"),
+        (kernel.has_macvlan, "macvlan"),
+        (kernel.has_ipvlan, "ipvlan"),
+        (kernel.has_vlans, "802.1Q"),
+        (kernel.has_dummy, "dummy interfaces"),
+        (Switch::new().is_ok(), "VLAN-aware bridges"),
     ]))
 }

@@ -156,11 +156,16 @@ impl<'h> TestDaemon<'h> {
         self.command(&self.process.program().to_string_lossy(), arguments)
     }
 
-    /// Runs a shell command on the daemon's host, with a `trunkline` on `PATH` that connects to this daemon.
-    pub fn shell(&self, line: &str) -> Result<Output, Error> {
+    /// Builds a shell command for the daemon's host, with a `trunkline` on `PATH` that connects to this daemon.
+    pub fn shell_command(&self, line: &str) -> Command {
         let mut command = self.command("sh", ["-c", line]);
         command.env("PATH", format!("{}/bin:{}", self.directory.path().display(), crate::PATH));
-        let mut output = command::run(self.host().name(), command)?;
+        command
+    }
+
+    /// Runs [`Self::shell_command`] and captures its output.
+    pub fn shell(&self, line: &str) -> Result<Output, Error> {
+        let mut output = command::run(self.host().name(), self.shell_command(line))?;
         line.clone_into(&mut output.command);
         Ok(output)
     }

@@ -1,13 +1,13 @@
 //! `cargo xtask demo`: builds Trunkline and runs a demo in private network namespaces.
 
-mod tour;
+mod fallback;
 
 use std::path::PathBuf;
 
 use crate::error::Error;
 use crate::scratch::ScratchDir;
 use crate::setup::{packages, services, unpacked};
-use crate::{cargo, deb, dist, lab, progress, rootfs, vm};
+use crate::{cargo, deb, dist, lab, progress, rootfs};
 
 /// The arguments of `cargo xtask demo`.
 #[derive(clap::Args)]
@@ -18,7 +18,7 @@ pub(crate) struct Args {
     /// Also save the diagram and two chapters of the tour as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Fail if the tour has to do without Docker, or has to skip a chapter
+    /// Fail if the tour or the LAN demo has to do without Docker, or has to skip a chapter
     #[arg(long)]
     strict: bool,
     /// Keep a cluster running and serve its live map to your browser; installs Node.js
@@ -35,7 +35,7 @@ pub(crate) struct Args {
 enum Demo {
     /// A short tour with Docker: macvlan, a VLAN trunk with ipvlan, a VXLAN overlay and `explain`
     Tour,
-    /// macvlan, ipvlan and VLAN trunks in depth; uses a virtual machine if this kernel lacks them
+    /// The slides' Docker commands for macvlan, ipvlan and VLAN trunks; uses a virtual machine if this kernel lacks them
     Lan,
     /// An overlay between two Docker hosts, with Consul and Serf
     Overlay,
@@ -43,8 +43,11 @@ enum Demo {
 
 /// Runs the demo and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
-    if args.demo != Demo::Tour && (args.svg.is_some() || args.strict) {
-        return Err(Error::Usage("--svg and --strict are only available for the tour".to_owned()));
+    if args.svg.is_some() && args.demo != Demo::Tour {
+        return Err(Error::Usage("--svg is only available for the tour".to_owned()));
+    }
+    if args.strict && args.demo == Demo::Overlay {
+        return Err(Error::Usage("--strict is only available for the tour and the LAN demo".to_owned()));
     }
     lab::require()?;
     if args.shell {
@@ -53,8 +56,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
 
     let (name, prepare): (_, fn() -> Result<(), Error>) = match args.demo {
         _ if args.web => ("web", prepare_web),
-        Demo::Tour => return tour::run(args),
-        Demo::Lan => ("lan", prepare_lan),
+        Demo::Tour | Demo::Lan => return fallback::run(args),
         Demo::Overlay => ("overlay", prepare_overlay),
     };
     let (binaries, ()) = build_while(args, prepare)?;
@@ -63,11 +65,11 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     if args.web {
         variables.push(("TRUNKLINE_WEB_DIR", args.binaries.page()?));
     }
-    vm::run_on_suitable_kernel(command, &variables, args.demo == Demo::Lan)
+    lab::run(command, &variables)
 }
 
 /// Builds the binaries while `prepare` downloads what the demo needs. Returns their directory, and its result.
-fn build_while<T: Send>(args: &Args, prepare: fn() -> Result<T, Error>) -> Result<(PathBuf, T), Error> {
+fn build_while<T: Send>(args: &Args, prepare: impl FnOnce() -> Result<T, Error> + Send) -> Result<(PathBuf, T), Error> {
     let build = || args.binaries.or_build(|| cargo::build_like_tests(&["trunkline", "trunkline-demo"]));
     let (prepared, binaries) = progress::join(prepare, build);
     Ok((binaries?, prepared?))
@@ -76,11 +78,6 @@ fn build_while<T: Send>(args: &Args, prepare: fn() -> Result<T, Error>) -> Resul
 fn prepare_web() -> Result<(), Error> {
     packages::install(&[packages::TOUR])?;
     services::unpack(&[services::BUSYBOX, services::ETCD])
-}
-
-fn prepare_lan() -> Result<(), Error> {
-    packages::install(&[packages::TOUR, packages::LAN_DEMO])?;
-    services::unpack(&[services::BUSYBOX])
 }
 
 fn prepare_overlay() -> Result<(), Error> {
@@ -111,5 +108,5 @@ fn shell(prebuilt: &dist::Prebuilt) -> Result<u8, Error> {
 
     lab::load_bridge_filter()?;
     let command = vec![binaries.join("trunkline-demo").display().to_string(), "shell".to_owned()];
-    vm::run_on_suitable_kernel(command, &[("TRUNKLINE_DEB", package)], false)
+    lab::run(command, &[("TRUNKLINE_DEB", package)])
 }

@@ -95,7 +95,7 @@ const USERS: &[(Need, &[&str])] = &[
             "promises::",
             "runtimes",
             "setup::",
-            "vm::demo::tour_",
+            "vm::demo::",
             "vm::docker::",
         ],
     ),

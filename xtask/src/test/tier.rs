@@ -17,7 +17,6 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "consul::",
     "etcd::",
     // macvlan, ipvlan and VLAN trunks.
-    "vm::demo::lan_demo_",
     DOCKER_TRUNK_TEST,
     "vm::ipvlan::l2_endpoint_",
     "vm::ipvlan::l3_",

@@ -21,7 +21,7 @@ pub(crate) use qemu::{steady_accelerator, steady_cpu};
 
 use crate::error::Error;
 use crate::setup::services;
-use crate::{lab, probe, process, setup, sudo, supervisor};
+use crate::{lab, process, setup, sudo, supervisor};
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
@@ -155,23 +155,6 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     (job.memory, job.cpus, job.timeout, job.accel) = (args.mem, args.smp, args.timeout, args.accel);
     job.append.clone_from(&args.append);
     run_here(&job)
-}
-
-/// Runs a command on this machine, or in a virtual machine if it needs interface types that this kernel lacks.
-pub(crate) fn run_on_suitable_kernel(
-    command: Vec<String>,
-    variables: &[(&str, PathBuf)],
-    needs_full_kernel: bool,
-) -> Result<u8, Error> {
-    let command = lab::wrap(command)?;
-    let env = variables.iter().map(|(name, path)| ((*name).to_owned(), path.display().to_string()));
-    if !needs_full_kernel || probe::full_kernel()? {
-        let mut command = sudo::elevate(supervisor::command(&command).envs(env));
-        return process::status(&mut command).map(process::exit_code);
-    }
-    eprintln!("This kernel lacks modules that the tests need. Using a virtual machine with Linux {}.", KERNELS[0]);
-    let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
-    run_here(&Job { env: env.collect(), ..Job::new(KERNELS[0], &directory, command) })
 }
 
 /// Installs the programs and downloads the kernel that a virtual machine with this kernel series needs.

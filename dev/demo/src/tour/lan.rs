@@ -2,7 +2,6 @@
 
 use testkit::{Error, Host, Ping};
 
-use super::runtime::Runtime;
 use crate::mdns;
 use crate::player::{Player, no_packet_loss};
 
@@ -14,10 +13,10 @@ const PAGE: &str = "Hello from the LAN";
 
 const PING_TIMEOUT_SECONDS: u32 = 60;
 
-pub(super) fn play(player: &mut Player<'_>, runtime: Runtime, laptop: &Host) -> Result<(), Error> {
+pub(super) fn play(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
     player.section("macvlan: a web server gets its own address from the router, and its own name");
-    player.on("host1").set_up(&runtime.command(CREATE_NETWORK))?;
-    player.set_up(&runtime.command(START_SERVER))?;
+    player.on("host1").set_up(CREATE_NETWORK)?;
+    player.set_up(START_SERVER)?;
     let address = leased_address(player)?;
 
     let is_resolved = mdns::resolve(laptop, "web", &address)?;

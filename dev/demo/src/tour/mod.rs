@@ -3,17 +3,15 @@
 
 mod lan;
 mod overlay;
-mod runtime;
-mod trunk;
-pub(super) mod trunk_vm;
+pub(super) mod trunk;
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use runtime::Runtime;
 use testkit::{DnsServer, Error, Lan};
 
+use crate::options::Options;
 use crate::player::{Player, print_line};
 use crate::{docker, prerequisites, svg};
 
@@ -43,7 +41,7 @@ const PICTURED_CHAPTERS: [usize; 2] = [1, 4];
 const NEXT_STEPS: &str = "
 Try next:
     cargo xtask demo --shell   Type your own Docker commands on these hosts
-    cargo xtask demo lan       See macvlan, ipvlan L2 and L3, and 802.1Q trunks in depth
+    cargo xtask demo lan       See the slides' commands for macvlan, ipvlan L2 and L3, and 802.1Q trunks
     cargo xtask demo overlay   See VXLAN's ARP proxy, the records in Consul, and Serf's events
     cargo xtask demo --web     Open a live map of three hosts";
 
@@ -53,15 +51,8 @@ pub(super) struct Args {
     /// Also save the diagram and two chapters as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Fail if the tour has to do without Docker, or has to skip a chapter
-    #[arg(long)]
-    strict: bool,
-    /// Read the output of `trunkline-demo trunk` from standard input, if this kernel cannot show the trunk
-    #[arg(long)]
-    trunk_in_vm: bool,
-    /// Do without Docker, for this reason
-    #[arg(long, value_name = "REASON")]
-    without_docker: Option<String>,
+    #[command(flatten)]
+    options: Options,
 }
 
 /// Runs the tour and returns its exit code.
@@ -71,33 +62,18 @@ pub(super) fn run(args: &Args) -> Result<u8, Box<dyn std::error::Error>> {
     }
     let started = Instant::now();
     print_line(format_args!("\n{INTRODUCTION}\n{TOPOLOGY}"));
-    let docker_version = match &args.without_docker {
-        Some(reason) => Err(reason.clone()),
-        None => docker::probe().map_err(|error| docker::describe_failure(&error)),
-    };
 
     let lan = Lan::new()?;
     let first = docker::start_daemon(&lan.host1, &[])?;
     let second = docker::start_daemon(&lan.host2, &[])?;
     let _dns = [DnsServer::start(&first, &[])?, DnsServer::start(&second, &[])?];
     let mut player = Player::new(vec![first, second]);
-    let (runtime, _engines) = match docker_version {
-        Ok(version) => {
-            print_line(format_args!("Starting Docker {version} on host1 and host2."));
-            (Runtime::Docker, docker::start(&[&lan.host1, &lan.host2])?)
-        }
-        Err(reason) => {
-            player.fall_back(&format!("Docker cannot start here, so the tour uses `trunkline run` instead: {reason}"));
-            (Runtime::TrunklineRun, Vec::new())
-        }
-    };
+    let _engines = args.options.start_docker(&mut player, &[&lan.host1, &lan.host2])?;
 
-    if let Err(error) = play(&mut player, runtime, &lan, args) {
+    if let Err(error) = play(&mut player, &lan, &args.options) {
         player.record_abort(&error);
     }
-    if args.strict && player.has_fallen_back() {
-        player.expect("the tour uses Docker and shows every chapter, as --strict requires", false);
-    }
+    args.options.enforce_strict(&mut player);
     let code = player.summary(started.elapsed());
     if code != 0 {
         return Ok(code);
@@ -111,8 +87,8 @@ pub(super) fn run(args: &Args) -> Result<u8, Box<dyn std::error::Error>> {
     Ok(code)
 }
 
-fn play(player: &mut Player<'_>, runtime: Runtime, lan: &Lan, args: &Args) -> Result<(), Error> {
-    lan::play(player, runtime, &lan.laptop)?;
-    trunk::play(player, runtime, lan, args.trunk_in_vm)?;
-    overlay::play(player, runtime)
+fn play(player: &mut Player<'_>, lan: &Lan, options: &Options) -> Result<(), Error> {
+    lan::play(player, &lan.laptop)?;
+    trunk::play(player, lan, options.from_vm)?;
+    overlay::play(player)
 }

@@ -2,8 +2,8 @@
 
 use testkit::Error;
 
-use super::runtime::Runtime;
 use crate::player::{Player, no_packet_loss};
+use crate::runtime::Runtime;
 
 const CREATE_NETWORK: &str = "docker network create -d trunkline-overlay --ipam-driver trunkline app";
 const START_SERVER: &str = "docker run -d --name db --network app busybox sleep 3600";
@@ -13,25 +13,28 @@ const START_CLIENT: &str = "docker run -d --name client --network app busybox sl
 /// The deliberate fault, which drops the packets of the encrypted overlay.
 const FIREWALL: &str = "table ip fw { chain in { type filter hook input priority 0; udp dport 4799 drop; }; }";
 
-pub(super) fn play(player: &mut Player<'_>, runtime: Runtime) -> Result<(), Error> {
-    let address = connect_hosts(player, runtime)?;
-    show_tables(player, runtime, &address)?;
+pub(super) fn play(player: &mut Player<'_>) -> Result<(), Error> {
+    let address = connect_hosts(player)?;
+    show_tables(player, &address)?;
     explain_fault(player)
 }
 
 /// Returns the server's IP address.
-fn connect_hosts(player: &mut Player<'_>, runtime: Runtime) -> Result<String, Error> {
+fn connect_hosts(player: &mut Player<'_>) -> Result<String, Error> {
     player.section("VXLAN, WireGuard and etcd: an encrypted overlay connects two hosts");
     // The token and the advice about backups would fill the screen.
     player.print("host1$ trunkline cluster init");
     let token = player.on("host1").daemon()?.ok(["cluster", "init", "--quiet"])?;
-    player.set_up(&runtime.command(CREATE_NETWORK))?;
-    player.set_up(&runtime.command(START_SERVER))?;
+    player.set_up(CREATE_NETWORK)?;
+    player.set_up(START_SERVER)?;
 
     player.print("host2$ trunkline cluster join tl1-...");
     player.on("host2").daemon()?.ok(["cluster", "join", &token])?;
-    runtime.join_network(player, CREATE_NETWORK)?;
-    let ping = player.run(&format!("{} | grep -e from -e loss", runtime.command(PING_SERVER)))?.stdout;
+    // Each Docker has its own list of networks, so it needs the same command again. Trunkline's list is shared.
+    if player.runtime() == Runtime::Docker {
+        player.set_up(CREATE_NETWORK)?;
+    }
+    let ping = player.run(&format!("{PING_SERVER} | grep -e from -e loss"))?.stdout;
     player.expect("a container on host2 reaches the one on host1 by its name", no_packet_loss(&ping));
 
     // The reply is printed as "64 bytes from 10.0.0.2: ...".
@@ -40,9 +43,9 @@ fn connect_hosts(player: &mut Player<'_>, runtime: Runtime) -> Result<String, Er
     Ok(address.to_owned())
 }
 
-fn show_tables(player: &mut Player<'_>, runtime: Runtime, address: &str) -> Result<(), Error> {
+fn show_tables(player: &mut Player<'_>, address: &str) -> Result<(), Error> {
     player.section("ARP proxy and forwarding database: how host2 finds that container");
-    player.on("host2").set_up(&runtime.command(START_CLIENT))?;
+    player.on("host2").set_up(START_CLIENT)?;
 
     let enter = "nsenter --net=$(trunkline network inspect -f '{{.netns}}' app)";
     let neighbors = player.expect_eventually(

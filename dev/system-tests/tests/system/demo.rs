@@ -10,8 +10,8 @@ use testkit::{Host, until};
 use crate::docs;
 
 /// Runs a demo that must pass its own checks, and returns its output.
-pub(crate) fn run(name: &str) -> String {
-    let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).arg(name).output().unwrap();
+pub(crate) fn run(arguments: &[&str]) -> String {
+    let output = Command::new(crate::fixtures::bin_dir().join("trunkline-demo")).args(arguments).output().unwrap();
     assert!(output.status.success(), "{}\n{}", text(&output.stdout), text(&output.stderr));
     text(&output.stdout)
 }
@@ -34,7 +34,7 @@ pub(crate) fn assert_typed(output: &str, commands: &[String]) {
 
 #[test]
 fn tour_types_the_readmes_docker_commands() {
-    let output = run("tour");
+    let output = run(&["tour"]);
     // This kernel may lack VLANs, so `vm::demo::` checks the commands for the trunk.
     let mut commands = docs::readme_docker_commands();
     commands.retain(|command| !command.contains("vlan20") && !command.contains("routed"));
@@ -60,12 +60,12 @@ fn tour_with_strict_fails_if_docker_cannot_run_a_container() {
     assert!(stdout.contains("Docker cannot start here"), "{stdout}");
     // Everything else passes with `trunkline run`.
     assert_eq!(stdout.matches("FAILED").count(), 1, "{stdout}");
-    assert!(stdout.contains("FAILED: the tour uses Docker"), "{stdout}");
+    assert!(stdout.contains("FAILED: the demo uses Docker"), "{stdout}");
 }
 
 #[test]
 fn overlay_demo_succeeds_with_docker() {
-    let output = run("overlay");
+    let output = run(&["overlay"]);
     assert!(output.contains("docker1$ docker run"), "{output}");
 }
 

@@ -2,13 +2,10 @@
 
 use testkit::{Error, Host, Port, Switch, SwitchPort};
 
-use super::player::{Player, print_line};
+use crate::player::Player;
+use crate::runtime::Runtime;
 
-const TOPOLOGY: &str = "
-This demo replays the slides \"New Docker Network Drivers: Macvlan & Ipvlan\". It uses `trunkline network create` and
-`trunkline run` instead of Docker, because it often runs in an emulated machine, where Docker would be very slow. These
-commands take the same flags as Docker's. To see Docker itself, run `cargo xtask demo` or `cargo xtask demo --shell`.
-
+pub(super) const TOPOLOGY: &str = "
 Each device is a private network namespace:
 
                         far 203.0.113.10
@@ -18,16 +15,17 @@ Each device is a private network namespace:
  laptop 192.168.1.50 ------- switch ------- server 192.168.215.50
        access VLAN 1           | |             access VLAN 215
      trunk: native VLAN 1,     | | access VLAN 32
-     tagged 40, 41, 215    eth0| |eth1
+     tagged 40 and 215     eth0| |eth1
                      docker-host 192.168.1.250
-                         trunkline daemon";
+                       Docker and Trunkline
+";
 
 /// The tagged VLANs on the container host's trunk port.
-const TAGGED: [u16; 3] = [40, 41, 215];
+const TAGGED: [u16; 2] = [40, 215];
 
 pub(super) struct Fixture {
     pub(super) switch: Switch,
-    /// The container host, which runs the daemon.
+    /// The container host, which runs Docker and Trunkline.
     pub(super) host: Host,
     /// The switch port connected to the container host's eth0.
     pub(super) trunk: SwitchPort,
@@ -76,22 +74,23 @@ impl Fixture {
     }
 }
 
-/// Prints the topology and the container host's initial state, and returns its interface names.
-pub(super) fn show(player: &mut Player<'_>, fixture: &Fixture) -> Result<Vec<String>, Error> {
-    print_line(TOPOLOGY);
+/// Shows the container host's initial state.
+pub(super) fn show(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {
     player.section("Initial state of the host");
+    if player.runtime() == Runtime::Docker {
+        player.run("docker -v")?;
+    }
     player.expect_output("ip route", "the default route uses the LAN router", &["default via 192.168.1.1 dev eth0"])?;
     player.expect_output("ip a show eth0", "the host has a LAN address", &["inet 192.168.1.250/24"])?;
-    let links = links(fixture)?;
     player.run("ip -br link")?;
-    player.expect("the only interfaces are lo, eth0 and eth1", links == ["eth0", "eth1", "lo"]);
-    player.expect_output("trunkline status", "the daemon is running", &[])?;
-    Ok(links)
+    player.expect("Trunkline has not added any interface", has_only_original_links(fixture)?);
+    player.expect_output("trunkline status", "the daemon is running", &[]).map(drop)
 }
 
-/// Returns the container host's interface names, sorted.
-pub(super) fn links(fixture: &Fixture) -> Result<Vec<String>, Error> {
+/// Returns whether the container host has only the interfaces that it started with, and Docker's default bridge.
+pub(super) fn has_only_original_links(fixture: &Fixture) -> Result<bool, Error> {
     let mut links = fixture.host.links()?;
+    links.retain(|link| link != "docker0");
     links.sort_unstable();
-    Ok(links)
+    Ok(links == ["eth0", "eth1", "lo"])
 }

@@ -3,12 +3,14 @@
 use testkit::{Error, Ping};
 
 use super::fixture::Fixture;
-use super::player::{Player, no_packet_loss, print_line};
+use crate::player::{Player, no_packet_loss, print_line};
 
 const PING_TIMEOUT_SECONDS: u32 = 60;
 
 pub(super) fn under_traffic(player: &mut Player<'_>, fixture: &Fixture) -> Result<(), Error> {
-    player.section("Restart the daemon without interrupting traffic");
+    player.section("Beyond the slides: restart Trunkline's daemon without interrupting traffic");
+    let start = "docker run --net=mcv --ip=192.168.1.20 --name web -itd busybox /bin/sh";
+    player.expect_id(start, "the container starts")?;
     print_line("laptop$ ping -i 0.02 192.168.1.20 &");
     let mut ping = Ping::start(&fixture.laptop, "192.168.1.20", PING_TIMEOUT_SECONDS)?;
     let runs = ping.wait_for(5);
@@ -24,8 +26,8 @@ pub(super) fn under_traffic(player: &mut Player<'_>, fixture: &Fixture) -> Resul
     let last = ping.finish();
     last.lines().for_each(print_line);
     player.expect("no packets are lost during the restart", old != new && after >= 5 && no_packet_loss(&last));
-    player.expect_output("trunkline ps", "the container is still running", &["web", "Up"])?;
-    player.expect_ping("trunkline exec web ping -A -c 2 192.168.1.1", "the container is still connected")?;
+    player.expect_output("docker ps", "the container is still running", &["web", "Up"])?;
+    player.expect_ping("docker exec web ping -A -c 2 192.168.1.1", "the container is still connected")?;
     player.note("Simulate a daemon crash with kill -9");
     let mut ping = Ping::start(&fixture.laptop, "192.168.1.20", PING_TIMEOUT_SECONDS)?;
     ping.wait_for(5);
@@ -34,6 +36,6 @@ pub(super) fn under_traffic(player: &mut Player<'_>, fixture: &Fixture) -> Resul
     let last = ping.finish();
     last.lines().for_each(print_line);
     player.expect("no packets are lost during the crash", no_packet_loss(&last));
-    player.expect_output("trunkline check", "no problems are found", &[])?;
+    player.expect_output("trunkline check", "the crash has left no errors", &[])?;
     Ok(())
 }

@@ -1,4 +1,6 @@
-//! Prepares and runs the tour. It uses Docker and a virtual machine if it can, but needs neither.
+//! Prepares and runs the tour or the LAN demo, which adapt to this machine.
+//!
+//! They use `trunkline run` if Docker does not start, and a virtual machine if the kernel lacks ipvlan or 802.1Q.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
@@ -6,40 +8,41 @@ use std::process::{ChildStdin, ExitStatus, Stdio};
 
 use serde_json::{Value, json};
 
-use super::Args;
+use super::{Args, Demo};
 use crate::error::Error;
 use crate::setup::{packages, services};
 use crate::vm::{self, Job, KERNELS};
 use crate::{cargo, lab, probe, process, progress, sudo, supervisor};
 
-/// The time limit for the trunk's chapter in a virtual machine, which usually takes less than two minutes.
-const VM_TIMEOUT_SECONDS: u64 = 900;
+/// The time limit for the virtual machine. When it is emulated, the LAN demo takes about four minutes.
+const VM_TIMEOUT_SECONDS: u64 = 1800;
 
-/// How `trunkline-demo trunk` starts the line in which it gives up on Docker.
+/// How the demo in the virtual machine starts the line in which it gives up on Docker.
 const NO_DOCKER: &str = "no Docker: ";
 
-/// What this machine can offer the tour.
+/// What this machine can offer the demo.
 struct Prepared {
     /// Why Docker could not be downloaded.
     docker_error: Option<Error>,
     trunk: Trunk,
 }
 
-/// Where the chapter about ipvlan and 802.1Q runs.
+/// Where the chapters that need ipvlan and 802.1Q run.
 enum Trunk {
     OnHost,
     InVm,
-    /// It needs a virtual machine, which could not be downloaded.
+    /// They need a virtual machine, which could not be downloaded.
     Nowhere(Error),
 }
 
-/// Runs the tour and returns its exit code.
+/// Runs the tour or the LAN demo, and returns its exit code.
 pub(super) fn run(args: &Args) -> Result<u8, Error> {
-    let (binaries, prepared) = super::build_while(args, prepare)?;
-    let demo = binaries.join("trunkline-demo").display().to_string();
+    let name = if args.demo == Demo::Lan { "lan" } else { "tour" };
+    let (binaries, prepared) = super::build_while(args, || prepare(args.demo))?;
+    let program = binaries.join("trunkline-demo").display().to_string();
     let trunkline = binaries.join("trunkline");
 
-    let mut words = vec![demo.clone(), "tour".to_owned()];
+    let mut words = vec![program.clone(), name.to_owned()];
     if let Some(path) = &args.svg {
         words.push(format!("--svg={}", path.display()));
     }
@@ -50,28 +53,38 @@ pub(super) fn run(args: &Args) -> Result<u8, Error> {
         words.push(format!("--without-docker={}", summarize(&error.to_string())));
     }
     if !matches!(prepared.trunk, Trunk::OnHost) {
-        words.push("--trunk-in-vm".to_owned());
+        words.push("--from-vm".to_owned());
     }
 
     let mut command = sudo::elevate(supervisor::command(&lab::wrap(words)?).env("TRUNKLINE_BIN", &trunkline));
-    let mut tour = command.stdin(Stdio::piped()).spawn().map_err(process::start_error(&command))?;
+    let mut demo = command.stdin(Stdio::piped()).spawn().map_err(process::start_error(&command))?;
     // The virtual machine boots while the tour shows its first chapters.
-    if let Some(mut input) = tour.stdin.take() {
-        match prepared.trunk {
-            Trunk::OnHost => {}
-            Trunk::InVm => play_trunk_in_vm(&demo, &trunkline, &mut input),
-            Trunk::Nowhere(error) => skip_trunk(&mut input, &error.to_string()),
+    if let Some(mut input) = demo.stdin.take() {
+        let played = match prepared.trunk {
+            Trunk::OnHost => Ok(()),
+            Trunk::InVm => play_in_vm(vec![program, format!("{name}-in-vm")], &trunkline, &mut input),
+            Trunk::Nowhere(error) => Err(error.to_string()),
+        };
+        if let Err(reason) = played {
+            do_without_vm(args.demo, &mut input, &reason);
         }
     }
-    tour.wait().map(process::exit_code).map_err(process::start_error(&command))
+    demo.wait().map(process::exit_code).map_err(process::start_error(&command))
 }
 
-fn prepare() -> Result<Prepared, Error> {
-    packages::install(&[packages::TOUR])?;
-    services::unpack(&[services::BUSYBOX, services::ETCD])?;
+fn prepare(demo: Demo) -> Result<Prepared, Error> {
+    let is_kernel_suitable = if demo == Demo::Lan {
+        packages::install(&[packages::TOUR, packages::LAN_DEMO])?;
+        services::unpack(&[services::BUSYBOX])?;
+        probe::lan_demo()?
+    } else {
+        packages::install(&[packages::TOUR])?;
+        services::unpack(&[services::BUSYBOX, services::ETCD])?;
+        probe::trunk()?
+    };
 
     let docker_error = super::prepare_docker().err();
-    let trunk = if probe::trunk()? {
+    let trunk = if is_kernel_suitable {
         Trunk::OnHost
     } else {
         vm::install(KERNELS[0]).map_or_else(Trunk::Nowhere, |()| Trunk::InVm)
@@ -79,41 +92,41 @@ fn prepare() -> Result<Prepared, Error> {
     Ok(Prepared { docker_error, trunk })
 }
 
-/// Plays the chapter in a virtual machine, and sends the tour the messages of `dev/demo/src/tour/trunk_vm.rs`.
-fn play_trunk_in_vm(demo: &str, trunkline: &Path, tour: &mut ChildStdin) {
+/// Runs `command` in a virtual machine, and sends the demo the messages of `dev/demo/src/vm.rs`.
+///
+/// Fails with the reason only if the machine cannot start.
+fn play_in_vm(command: Vec<String>, trunkline: &Path, demo: &mut ChildStdin) -> Result<(), String> {
     let mut job = Job {
         env: vec![("TRUNKLINE_BIN".to_owned(), trunkline.display().to_string())],
         timeout: Some(VM_TIMEOUT_SECONDS),
-        ..Job::new(KERNELS[0], cargo::root(), vec![demo.to_owned(), "trunk".to_owned()])
+        ..Job::new(KERNELS[0], cargo::root(), command)
     };
-    let mut result = relay_output(&job, tour);
+    let mut result = relay_output(&job, demo);
 
     // A new machine is free of whatever a stuck Docker has left running.
     if let Ok(outcome) = &result
         && let Some(reason) = outcome.error_after(NO_DOCKER)
     {
-        let notice = format!("Docker did not start there, so this chapter uses `trunkline run` instead: {reason}");
-        send(tour, &json!({ "fall_back": notice }));
+        let notice = format!("Docker did not start there, so the machine uses `trunkline run` instead: {reason}");
+        send(demo, &json!({ "fall_back": notice }));
         job.command.push("--without-docker".to_owned());
-        result = relay_output(&job, tour);
+        result = relay_output(&job, demo);
     }
 
-    let outcome = match result {
-        Ok(outcome) => outcome,
-        Err(error) => return skip_trunk(tour, &error.to_string()),
-    };
+    let outcome = result.map_err(|error| error.to_string())?;
     if !outcome.status.success() {
-        // Only xtask's own errors start this way. A failure of the demo inside the machine must fail the tour.
+        // Only xtask's own errors start this way. A failure inside the machine must fail the demo.
         if !outcome.has_output
             && let Some(reason) = outcome.error_after("error: ")
         {
-            return skip_trunk(tour, reason);
+            return Err(reason.to_owned());
         }
         for line in outcome.stderr.lines() {
-            send(tour, &json!({ "line": line }));
+            send(demo, &json!({ "line": line }));
         }
     }
-    send(tour, &json!({ "success": outcome.status.success() }));
+    send(demo, &json!({ "success": outcome.status.success() }));
+    Ok(())
 }
 
 /// How a virtual machine has ended.
@@ -131,8 +144,8 @@ impl Outcome {
     }
 }
 
-/// Runs `job`, and passes each line of its output to the tour as soon as it is printed.
-fn relay_output(job: &Job, tour: &mut ChildStdin) -> io::Result<Outcome> {
+/// Runs `job`, and passes each line of its output to the demo as soon as it is printed.
+fn relay_output(job: &Job, demo: &mut ChildStdin) -> io::Result<Outcome> {
     let mut command = vm::supervised_command(job);
     let mut machine = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let stdout = machine.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
@@ -140,7 +153,7 @@ fn relay_output(job: &Job, tour: &mut ChildStdin) -> io::Result<Outcome> {
     let relay = || {
         let mut has_output = false;
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            send(tour, &json!({ "line": line }));
+            send(demo, &json!({ "line": line }));
             has_output = true;
         }
         has_output
@@ -150,15 +163,18 @@ fn relay_output(job: &Job, tour: &mut ChildStdin) -> io::Result<Outcome> {
     Ok(Outcome { status: output.status, has_output, stderr: String::from_utf8_lossy(&output.stderr).into_owned() })
 }
 
-fn skip_trunk(tour: &mut ChildStdin, error: &str) {
-    let notice = format!("Skipping this chapter, because the virtual machine cannot start: {}", summarize(error));
-    send(tour, &json!({ "fall_back": notice }));
-    send(tour, &json!({ "success": true }));
+/// Lets the tour continue with its other chapters. The LAN demo has no others, so it fails.
+fn do_without_vm(demo: Demo, input: &mut ChildStdin, error: &str) {
+    let is_tour = demo == Demo::Tour;
+    let skipped = if is_tour { "this chapter" } else { "all chapters" };
+    let notice = format!("Skipping {skipped}, because the virtual machine cannot start: {}", summarize(error));
+    send(input, &json!({ "fall_back": notice }));
+    send(input, &json!({ "success": is_tour }));
 }
 
-fn send(tour: &mut ChildStdin, message: &Value) {
-    // If the tour has already failed, it no longer reads its input. Its exit code then reports the failure.
-    let _ = writeln!(tour, "{message}");
+fn send(demo: &mut ChildStdin, message: &Value) {
+    // If the demo has already failed, it no longer reads its input. Its exit code then reports the failure.
+    let _ = writeln!(demo, "{message}");
 }
 
 /// Shortens an error to one line, without the log that may follow it.

@@ -1,11 +1,11 @@
-//! Plays the chapter about the trunk in a virtual machine, and shows it in the tour.
+//! Plays the chapters that need ipvlan and 802.1Q in a virtual machine, and shows them in a demo on the host.
 //!
-//! Many cloud and container kernels lack ipvlan or 802.1Q. There, `cargo xtask demo` runs [`run_alone`] in a virtual
-//! machine while the tour starts. It reports to the tour's standard input, with one JSON object in each line:
+//! Many cloud and container kernels lack those drivers. There, `cargo xtask demo` runs [`play`] in a virtual machine
+//! while the demo starts. It reports to the demo's standard input, with one JSON object in each line:
 //!
 //! - `{"line": TEXT}` is a line of the machine's output.
-//! - `{"fall_back": TEXT}` says why the chapter has to do without Docker, or is skipped.
-//! - `{"success": BOOL}` ends the chapter.
+//! - `{"fall_back": TEXT}` says why the chapters have to do without Docker, or are skipped.
+//! - `{"success": BOOL}` ends the chapters.
 
 use std::io::BufRead;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -13,31 +13,45 @@ use std::time::{Duration, Instant};
 use std::{process, thread};
 
 use serde_json::Value;
-use testkit::{Dockerd, Error, Host, Lan};
+use testkit::{Dockerd, Error, Host};
 
-use super::runtime::Runtime;
-use super::trunk;
 use crate::docker;
 use crate::player::{Player, print_line};
+use crate::runtime::Runtime;
 
 /// How long Docker may take to start and to run its first container. An emulated machine usually needs 40 seconds.
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// How long the tour waits for the machine before it says so.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the demo waits for the machine before it says so.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(8);
 
-/// Plays only this chapter's commands, and returns the exit code. This is what the virtual machine runs.
-pub(crate) fn run_alone(is_without_docker: bool) -> Result<u8, Error> {
-    let lan = Lan::new()?;
-    let mut player = Player::new(vec![docker::start_daemon(&lan.host1, &[])?]);
-    let (runtime, _engines) = if is_without_docker {
-        (Runtime::TrunklineRun, Vec::new())
+/// The arguments of the commands that the virtual machine runs.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Use `trunkline run` instead of Docker
+    #[arg(long)]
+    without_docker: bool,
+}
+
+/// Starts Trunkline and Docker on `host`, plays `chapters`, and returns the exit code. This runs in the machine.
+pub(super) fn play(
+    args: &Args,
+    host: &Host,
+    chapters: impl FnOnce(&mut Player<'_>) -> Result<(), Error>,
+) -> Result<u8, Error> {
+    let mut player = Player::new(vec![docker::start_daemon(host, &[])?]);
+    let _engines = if args.without_docker {
+        player.set_runtime(Runtime::TrunklineRun);
+        Vec::new()
     } else {
-        (Runtime::Docker, start_docker_or_exit(&lan.host1))
+        start_docker_or_exit(host)
     };
 
-    if let Err(error) = trunk::connect_vlans(&mut player, runtime, &lan) {
+    if let Err(error) = chapters(&mut player) {
         player.record_abort(&error);
+    }
+    if player.has_failed() {
+        player.print_logs();
     }
     Ok(u8::from(player.has_failed()))
 }
@@ -62,13 +76,13 @@ fn start_docker_or_exit(host: &Host) -> Vec<Dockerd<'_>> {
     start().unwrap_or_else(|error: Error| give_up(&docker::describe_failure(&error)))
 }
 
-/// Tells `cargo xtask demo` to play the chapter again without Docker, and exits.
+/// Tells `cargo xtask demo` to play the chapters again without Docker, and exits.
 fn give_up(reason: &str) -> ! {
     eprintln!("no Docker: {reason}");
     process::exit(1)
 }
 
-/// Shows the messages from the virtual machine as they arrive on `input`, until the chapter has ended.
+/// Shows the messages from the virtual machine as they arrive on `input`, until its chapters have ended.
 pub(super) fn replay(player: &mut Player<'_>, input: impl BufRead + Send + 'static) {
     let (sender, messages) = mpsc::channel();
     thread::spawn(move || {
@@ -96,7 +110,7 @@ pub(super) fn replay(player: &mut Player<'_>, input: impl BufRead + Send + 'stat
         }
     };
     if !has_passed {
-        player.expect("the chapter passes in the virtual machine", false);
+        player.expect("everything passes in the virtual machine", false);
     }
 }
 
