@@ -3,21 +3,21 @@
 const COLUMNS: usize = 96;
 /// The upper bound for the width of a 13 px monospace character, in pixels.
 const CHARACTER_WIDTH: usize = 8;
-const LINE_HEIGHT: usize = 17;
+const LINE_HEIGHT: usize = 15;
 const PADDING: usize = 14;
 
 /// The background of the picture, and a border that sets it off from a dark page.
 const BACKGROUND: &str = "#0d1117";
 const BORDER: &str = "#3d444d";
 
-/// Returns an SVG image of the network's `diagram`, and of the `chapters` of `transcript`, which count from 1.
-pub(super) fn render(diagram: &str, transcript: &[String], chapters: &[usize]) -> String {
+/// Returns an SVG image of the network's `diagram`, and of the first `chapters` of `transcript`.
+pub(super) fn render(diagram: &str, transcript: &[String], chapters: usize) -> String {
     let mut lines: Vec<&str> = diagram.lines().collect();
     let mut chapter = 0;
     for line in transcript.iter().filter(|line| !line.is_empty()) {
         let is_heading = line.starts_with("===");
         chapter += usize::from(is_heading);
-        if chapters.contains(&chapter) {
+        if (1..=chapters).contains(&chapter) {
             if is_heading {
                 lines.push("");
             }

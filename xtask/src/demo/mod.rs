@@ -15,7 +15,7 @@ pub(crate) struct Args {
     /// The demo to run
     #[arg(value_enum, default_value_t = Demo::Tour)]
     demo: Demo,
-    /// Also save the diagram and two chapters of the tour as an SVG image
+    /// Also save the diagram and the first chapters of the tour as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     /// Fail if the tour or the LAN demo has to do without Docker, or has to skip a chapter

@@ -35,8 +35,8 @@ const TOPOLOGY: &str = "
     -----+--------------------+----------------+----------------+-----  LAN
 ";
 
-/// The chapters in the README's picture, which must fit a laptop's screen. They show Trunkline's two jobs.
-const PICTURED_CHAPTERS: [usize; 2] = [1, 4];
+/// How many chapters the README's picture shows. They cover all three drivers, and must fit a laptop's screen.
+const PICTURED_CHAPTERS: usize = 4;
 
 const NEXT_STEPS: &str = "
 Try next:
@@ -48,7 +48,7 @@ Try next:
 /// The arguments of `trunkline-demo tour`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Also save the diagram and two chapters as an SVG image
+    /// Also save the diagram and the first chapters as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     #[command(flatten)]
@@ -81,7 +81,7 @@ pub(super) fn run(args: &Args) -> Result<u8, Box<dyn std::error::Error>> {
 
     print_line(NEXT_STEPS);
     if let Some(path) = &args.svg {
-        let image = svg::render(TOPOLOGY.trim_matches('\n'), player.transcript(), &PICTURED_CHAPTERS);
+        let image = svg::render(TOPOLOGY.trim_matches('\n'), player.transcript(), PICTURED_CHAPTERS);
         fs::write(path, image).map_err(|error| format!("failed to write {}: {error}", path.display()))?;
     }
     Ok(code)
