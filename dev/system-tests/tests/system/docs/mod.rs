@@ -133,6 +133,25 @@ fn tutorial_works_after_the_example_in_the_readme() {
 }
 
 #[test]
+fn fixed_address_in_the_readme_works_on_the_network_from_setup() {
+    let example = readme_between("### Put a container on your LAN", "### Put containers on VLANs");
+    let quoted = |start: &str| example.split('`').find(|text| text.starts_with(start)).unwrap();
+    let setup = quoted("sudo trunkline setup");
+    let flag = quoted("--ip ");
+    let address = flag.strip_prefix("--ip ").unwrap();
+
+    let lan = Lan::new().unwrap();
+    let host = Node::with_package(&lan.host1);
+    let laptop = Node::with_mdns(&lan.laptop);
+    host.start_docker();
+    host.ok(setup);
+    host.ok(&readme_docker_commands()[1].replacen("docker run", &format!("docker run {flag}"), 1));
+    for name in [address, "web.local"] {
+        until!(laptop.shell(&format!("curl -m 5 http://{name}")).stdout == "Hello from the LAN\n");
+    }
+}
+
+#[test]
 fn two_hosts_page_works() {
     let lan = Lan::new().unwrap();
     let host1 = Node::with_package(&lan.host1);
