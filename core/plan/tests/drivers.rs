@@ -239,6 +239,19 @@ fn delta_contains_only_necessary_changes() {
     assert!(matches!(ops[..2], [Op::DelLink, Op::AddLink(_)]), "{ops:?}");
 }
 
+/// Before Linux 5.18, a link-local address that the kernel has generated looks like any other.
+#[test]
+fn delta_keeps_only_link_local_addresses_that_are_not_planned() {
+    let network =
+        network("macvlan", "eth0", &[("192.168.1.0/24", None)], &[("host_access", "true"), ("parent", "eth0")], false);
+    let host = endpoint(&network, None, None).host;
+    let desired = plan::host_access_link(&network, &host, &["192.168.1.250".parse().unwrap()], false, &[]).unwrap();
+    let mut current = observed(&desired, ObservedKind::Macvlan(model::MacvlanMode::Bridge));
+    let foreign = "fd00::9/64".parse().unwrap();
+    current.addresses.extend(["fe80::42:acff:fe11:2/64".parse().unwrap(), foreign]);
+    assert_eq!(plan::delta(&desired, Some(&current)), [Op::DelAddress(foreign)]);
+}
+
 #[test]
 fn restore_preserves_changes_made_in_sandbox() {
     let network = network("macvlan", "eth0", &[("192.168.1.0/24", Some("192.168.1.1"))], &[("mtu", "1500")], false);

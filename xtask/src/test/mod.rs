@@ -159,9 +159,9 @@ fn run_without_nextest(args: &Args, error: Error) -> Result<u8, Error> {
     Ok(summary::print(&runner::run_with_cargo(&args.filters)?, &left_out))
 }
 
-/// Runs the rolling upgrade test from `commit` to the working tree and returns the exit code.
+/// Runs the upgrade tests from `commit` to the working tree and returns the exit code.
 pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
-    run_part(vec![vec![suite::upgrade(commit)]])
+    run_part(vec![suite::upgrade(commit)])
 }
 
 /// Runs the kernel-sensitive tests on each of the kernel `series` and returns the exit code.
@@ -187,6 +187,7 @@ fn check_named_tests(runner: &Runner) -> Result<(), Error> {
     let tests = runner.list_all("all()")?;
     let named = DEFAULT_SYSTEM_TESTS.iter().chain(tier::SLOW_TESTS).chain(suite::BPF_TESTS).chain(Need::prefixes());
     let named = named.chain(suite::MODULE_SAMPLE).chain(suite::KERNEL_SENSITIVE_TESTS);
+    let named = named.chain(&[suite::BTF_TEST, suite::GUARD_TEST]);
     let stale = named.filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
     let violations: Vec<_> = stale.map(|prefix| format!("{prefix} in xtask/src/test matches no test")).collect();
     if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }

@@ -20,7 +20,8 @@ const RUNTIMES: &str = "(package(trunkline-system-tests) \
     & test(/^(docker|docker_overlay|(dns::)?podman)::|^policy_sandbox::.*::docker_/))";
 const PLATFORMS: &str = "(package(trunkline-system-tests) & test(/^platforms::/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
-const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman|rootless)_/))";
+const MATRIX: &str =
+    "(package(trunkline-system-tests) & test(/^matrix::(router_addresses::)?(docker|podman|rootless)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const LEDGER_SIMULATION: &str = "(package(trunkline-ledger) & test(/^addresses_are_unique_/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
@@ -50,7 +51,11 @@ const BASIC_IN_VM: &str =
 
 /// The tests that load the BPF program and send packets through it. Each kernel's verifier has its own limits, and the
 /// program reads private fields of `sk_buff`, so these run on every kernel series.
-pub(super) const BPF_TESTS: &[&str] = &["vm::policy::checksum_offload_cannot_", "vm::policy::connections_last_"];
+pub(super) const BPF_TESTS: &[&str] = &["debian_kernel::attacks::source_cannot_", "vm::policy::connections_last_"];
+
+/// The proofs that the extended suite repeats on other Debian kernels than the default one.
+pub(super) const BTF_TEST: &str = "debian_kernel::attacks::filter_works_with_and_without_btf";
+pub(super) const GUARD_TEST: &str = "debian_kernel::attacks::guard_stops_";
 
 /// The tests that a change in the kernel is most likely to break, as prefixes of their names.
 ///
@@ -254,8 +259,12 @@ pub(super) fn kernel_sensitive(kernel: &str) -> Suite {
 
 /// Returns a short suite for the oldest kernel series, and one for that of Debian 13.
 fn bpf_on_other_kernels() -> Vec<Suite> {
-    let filter = format!("test(/^({})/)", BPF_TESTS.join("|"));
-    vec![Suite::in_vm(OLDEST_KERNEL, &filter), Suite::in_vm(KERNELS[1], &filter)]
+    vec![attacks(OLDEST_KERNEL, BPF_TESTS), attacks(KERNELS[1], BPF_TESTS)]
+}
+
+/// Returns a suite for a kernel series on which the attacks of these `tests` are known to work.
+fn attacks(kernel: &str, tests: &[&str]) -> Suite {
+    Suite::in_steady_vm("attacks", kernel, &format!("{SYSTEM_TESTS} & test(/^({})/)", tests.join("|")))
 }
 
 /// Returns the extended suites as queues that run concurrently.
@@ -279,16 +288,19 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
     queues.push(vec![Suite::new("long tests", Kind::Host("extended"), LONG)]);
     let reboot = Suite::new("kernel reboot", Kind::Host("extended"), KERNEL_REBOOT);
     // Each emulated machine saturates a core, so they share one queue.
-    queues.push(vec![
-        upgrade(BASELINE),
+    let mut emulated = upgrade(BASELINE);
+    emulated.extend([
         Suite::new("power loss", Kind::PowerLoss, POWER_LOSS),
         Suite::in_vm(KERNELS[0], SLOW_IN_VM),
         Suite::in_vm(KERNELS[1], "all()"),
         Suite::cluster_in_vm(KERNELS[1]),
+        attacks(KERNELS[1], &[BTF_TEST, GUARD_TEST]),
         Suite::in_vm(OLDEST_KERNEL, BASIC_IN_VM),
+        attacks(OLDEST_KERNEL, &[BTF_TEST]),
         Suite { variant: Some(Variant::Release), ..Suite::new("artifacts", Kind::Host("extended"), ARTIFACTS) },
         reboot.with_env("TRUNKLINE_QEMU_CPU", vm::steady_cpu()),
     ]);
+    queues.push(emulated);
     queues.push(NEW_KERNELS.map(kernel_sensitive).into());
     let differential =
         |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");
@@ -314,8 +326,12 @@ pub(super) fn lifecycle(is_extended: bool) -> Suite {
     sites.with_env("TRUNKLINE_HOME_SEEDS", "1-20")
 }
 
-/// Returns the suite that upgrades a cluster from `commit`.
-pub(super) fn upgrade(commit: &str) -> Suite {
-    let variant = Some(Variant::OlderVersion(commit.to_owned()));
-    Suite { variant, ..Suite::new("upgrade", Kind::Host("default"), UPGRADE) }
+/// Returns the suites that upgrade from `commit`.
+pub(super) fn upgrade(commit: &str) -> Vec<Suite> {
+    let in_vm = "test(::vm_)";
+    let suites = [
+        Suite::new("upgrade", Kind::Host("extended"), &format!("{UPGRADE} & not {in_vm}")),
+        Suite::in_steady_vm("upgrade", KERNELS[1], &format!("{UPGRADE} & {in_vm}")),
+    ];
+    suites.map(|suite| Suite { variant: Some(Variant::OlderVersion(commit.to_owned())), ..suite }).into()
 }

@@ -71,6 +71,7 @@ const SLOW_UNIT_TESTS: &str = "(binary(operations) & test(/^(faults|density|inva
 pub(super) const SLOW_TESTS: &[&str] = &[
     // Without KVM, these run one at a time in an emulator. The default tier has those of each driver.
     "vm::",
+    "debian_kernel::attacks::source_cannot_",
     // These repeat a scenario for each step, fault or runtime.
     "differential::cni_",
     "differential::podman_",
@@ -94,6 +95,8 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     "matrix::docker_",
     "matrix::podman_",
     "matrix::rootless_",
+    "matrix::router_addresses::docker_",
+    "matrix::router_addresses::cni_",
     "matrix::run_",
     // These wait for long timers, or for several elections and restarts.
     "background_checks::dead_dhcp_",

@@ -84,6 +84,18 @@ impl Definition {
         definition
     }
 
+    /// Adds the fixed options of `applied`, a definition from a network's [`History`].
+    ///
+    /// An older version may have recorded an option that it considered updatable, such as `ipvlan_mode`. Without that
+    /// option, an unchanged definition would look as if it removed it, and would no longer match its recorded digest.
+    pub fn inherit_fixed_options(&mut self, applied: &Self) {
+        for (key, value) in &applied.options {
+            if option::find(key).is_some_and(|option| option.update == Update::Fixed) {
+                self.options.insert(key.clone(), value.clone());
+            }
+        }
+    }
+
     /// Returns the edits that turn `base` into this definition, so that updates from other sources are preserved.
     ///
     /// An omitted gateway is not an edit, because it means that any gateway is acceptable.

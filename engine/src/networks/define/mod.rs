@@ -199,6 +199,9 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
 
     let mut definition = Definition::new(&resolved.subnets, &spec.labels, &spec.options);
     if is_owned {
+        if let Some(applied) = &network.history.definition {
+            definition.inherit_fixed_options(applied);
+        }
         return Ok(match history::age(&network, &definition, cx.records.origin()) {
             Age::Current => Action::Use(network),
             Age::Stale => Action::UseOutdated(network),

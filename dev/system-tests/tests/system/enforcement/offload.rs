@@ -43,6 +43,11 @@ pub(crate) fn assert_source_cannot_be_replaced(kernel: TestKernel) {
     });
 }
 
+#[test]
+fn source_cannot_be_replaced() {
+    assert_source_cannot_be_replaced(TestKernel::Any);
+}
+
 /// Asserts that a checksum cannot take a packet past a policy, also after updates of the network.
 pub(crate) fn assert_port_cannot_be_replaced(kernel: TestKernel) {
     with_remote_peer(|lab, web, peer| {

@@ -3,17 +3,11 @@
 use crate::enforcement::lab::Lab;
 use crate::enforcement::lifecycle::assert_rules_are_stateful;
 use crate::enforcement::offload;
-use crate::fixtures::test_kernel::TestKernel;
 
 #[test]
 fn connections_last_as_long_as_their_rule() {
     // Only the kernel matters here. On a busy machine, an emulated CPU cannot meet the deadlines of etcd's leases.
     Lab::run_standalone("--internal", |lab| assert_rules_are_stateful(lab, 0));
-}
-
-#[test]
-fn checksum_offload_cannot_replace_the_source() {
-    offload::assert_source_cannot_be_replaced(TestKernel::Any);
 }
 
 #[test]

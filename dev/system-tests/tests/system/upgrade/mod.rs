@@ -2,6 +2,8 @@
 //!
 //! `cargo xtask upgrade` builds the older binary and passes its path in `TRUNKLINE_OLDER_BIN`.
 
+mod definitions;
+
 use std::path::PathBuf;
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
