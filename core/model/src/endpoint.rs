@@ -300,8 +300,8 @@ impl Endpoint {
     /// Returns whether the interface can have addresses from a LAN's router. Even if its `network` does not ask for
     /// any, the container may have IPv6 because of its own sysctl, or because it configures the interface itself.
     pub fn may_learn_addresses(&self, network: &Network) -> bool {
-        let has_chosen_ipv6 = !self.sysctls.is_empty() && !self.disables_ipv6();
-        let has_own_ipv6 = has_chosen_ipv6 || self.ep_iface.addresses().next().is_none();
+        // A container that has disabled IPv6 again still counts, or its former addresses would stay listed.
+        let has_own_ipv6 = !self.sysctls.is_empty() || self.ep_iface.addresses().next().is_none();
         network.follows_router() || (has_own_ipv6 && !network.settings.driver.is_overlay() && self.exposed.is_none())
     }
 

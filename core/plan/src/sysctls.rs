@@ -3,7 +3,7 @@
 use model::Ipv6Sysctl::{
     AcceptRa, AcceptRaRtInfoMaxPlen, AcceptRaRtInfoMinPlen, Autoconf, DisableIpv6, RaDefrtrMetric,
 };
-use model::{Endpoint, Ipv6Sysctls, Network};
+use model::{Endpoint, Ipv6Sysctl, Ipv6Sysctls, Network, Runtime, option};
 
 use crate::{ADVERTISED_PREFIX_LEN, Sysctl};
 
@@ -15,6 +15,7 @@ pub fn planned(network: &Network, endpoint: &Endpoint) -> Ipv6Sysctls {
     };
 
     let mut sysctls = Ipv6Sysctls::from([(DisableIpv6, i64::from(!has_ipv6))]);
+    sysctls.extend(refusal(network, endpoint, has_ipv6).iter().copied());
     if has_ipv6 {
         sysctls.extend(for_advertisements(network, endpoint));
     }
@@ -41,6 +42,11 @@ pub fn chosen_defaults(network: &Network, mut defaults: Ipv6Sysctls) -> Ipv6Sysc
 /// Returns the `observed` sysctls of a fully configured interface that someone else has written since.
 pub fn changed(network: &Network, endpoint: &Endpoint, mut observed: Ipv6Sysctls) -> Ipv6Sysctls {
     let planned = planned(network, endpoint);
+    // An older version wrote nothing else on an interface without IPv6, so a difference need not be the container's.
+    if endpoint.sysctls.is_empty() && DisableIpv6.is_on(&planned) && DisableIpv6.is_on(&observed) {
+        return Ipv6Sysctls::new();
+    }
+
     observed.retain(|sysctl, value| *value != planned.get(sysctl).copied().unwrap_or(sysctl.kernel_default()));
     observed
 }
@@ -52,16 +58,35 @@ fn wants_ipv6(network: &Network, endpoint: &Endpoint) -> bool {
     interface.addrv6.is_some() || interface.addr.is_none() || network.settings.accept_ra || has_ipv6_route
 }
 
-/// Returns the network's settings for router advertisements.
+/// Returns the settings that keep an interface from taking an address from the router.
+///
+/// These also apply while IPv6 is off, because the container can enable it at any time. In that state, they go no
+/// further than the user or the runtime's own macvlan driver does, since the container may be counting on an address.
+fn refusal(network: &Network, endpoint: &Endpoint, has_ipv6: bool) -> &'static [(Ipv6Sysctl, i64)] {
+    let settings = &network.settings;
+    if settings.accept_ra {
+        return &[];
+    }
+
+    // An advertised router would bypass a `via` gateway.
+    let is_refused_by_user = network.options.contains_key(option::ACCEPT_RA.key) || !settings.via.is_empty();
+    if is_refused_by_user || (has_ipv6 && !endpoint.is_docker()) {
+        return &[(AcceptRa, 0), (Autoconf, 0)];
+    }
+
+    // Docker's own driver turns IPv6 off on an interface without addresses, whereas `wants_ipv6` leaves it on.
+    let has_no_address = endpoint.ep_iface.addresses().next().is_none();
+    let has_asked_for_ipv6 = endpoint.sysctls.get(&DisableIpv6) == Some(&0);
+    match endpoint.owner.as_ref().map(|owner| owner.runtime) {
+        Some(Runtime::Docker) if has_no_address && !has_asked_for_ipv6 => &[(AcceptRa, 0)],
+        Some(Runtime::Podman) => &[(Autoconf, 0)],
+        _ => &[],
+    }
+}
+
+/// Returns the network's settings for the router advertisements that an interface accepts.
 fn for_advertisements(network: &Network, endpoint: &Endpoint) -> Ipv6Sysctls {
     let settings = &network.settings;
-    // Docker's built-in drivers leave these to the container. However, an advertised router would bypass a `via`
-    // gateway, and a container that was meant to have no address would get a public one.
-    let keeps_defaults = endpoint.is_docker()
-        && endpoint.ep_iface.addresses().next().is_some()
-        && !network.options.contains_key("accept_ra")
-        && settings.via.is_empty();
-
     let mut sysctls = Ipv6Sysctls::new();
     if settings.accept_ra {
         let length = i64::from(ADVERTISED_PREFIX_LEN);
@@ -71,8 +96,6 @@ fn for_advertisements(network: &Network, endpoint: &Endpoint) -> Ipv6Sysctls {
             (AcceptRa, 1),
             (Autoconf, 1),
         ]);
-    } else if !keeps_defaults {
-        sysctls.extend([(AcceptRa, 0), (Autoconf, 0)]);
     }
 
     // If an advertised default route had the usual metric, Docker could not add its own, and would fail to connect the

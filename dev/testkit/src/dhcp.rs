@@ -155,13 +155,22 @@ impl DhcpServer {
     /// Starts radvd on `eth0` with the Managed flag set, which directs clients to DHCPv6. It also advertises routes to
     /// fd11::/64, fd12::/64 and fd13::/64, as Thread border routers do, and to 2000::/3.
     pub fn radvd(host: &Host) -> Result<Self, Error> {
+        let routes = ["fd11::/64", "fd12::/64", "fd13::/64", "2000::/3"].map(|to| format!("route {to} {{}};")).concat();
+        Self::start_radvd(host, &format!("AdvManagedFlag on; {routes}"))
+    }
+
+    /// Starts radvd on `eth0` with a `prefix` from which clients take their own addresses (SLAAC).
+    pub fn radvd_with_prefix(host: &Host, prefix: &str) -> Result<Self, Error> {
+        Self::start_radvd(host, &format!("prefix {prefix} {{}};"))
+    }
+
+    fn start_radvd(host: &Host, contents: &str) -> Result<Self, Error> {
         host.run("sysctl", ["-qw", "net.ipv6.conf.all.forwarding=1"])?;
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let file = directory.path().join("radvd.conf");
         let pid = directory.path().join("pid");
-        let settings = "AdvSendAdvert on; AdvManagedFlag on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4;";
-        let routes = ["fd11::/64", "fd12::/64", "fd13::/64", "2000::/3"].map(|to| format!("route {to} {{}};")).concat();
-        let configuration = format!("interface eth0 {{ {settings} {routes} }};\n");
+        let settings = "AdvSendAdvert on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4;";
+        let configuration = format!("interface eth0 {{ {settings} {contents} }};\n");
         fs::write(&file, configuration).map_err(Error::io("write radvd's configuration"))?;
         let arguments = ["-n", "-m", "stderr", "-C", &file.display().to_string(), "-p", &pid.display().to_string()];
         Ok(Self { process: Process::spawn(host, host.command("radvd", arguments))?, directory })

@@ -59,13 +59,14 @@ pub(crate) fn follow(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     record(cx, managers, &endpoint, sysctls)
 }
 
-/// Returns an endpoint if it is in a container, and if its network or that container gives it IPv6 settings.
+/// Returns an endpoint if it is in a container, and if its IPv6 sysctls can matter. On a LAN they always can, because a
+/// container that enables IPv6 may get a public address from the router.
 pub(crate) fn followed_endpoint(cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint)> {
     let (network, endpoint) = cx.registry.lock().committed_endpoint(id)?;
     let is_moving = persist::handoff_stage(cx, id).is_some_and(|stage| stage != Stage::Live);
     let is_ipv4_only =
         endpoint.sysctls.is_empty() && Ipv6Sysctl::DisableIpv6.is_on(&plan::sysctls::planned(&network, &endpoint));
-    if is_moving || is_ipv4_only || endpoint.exposed.is_some() {
+    if is_moving || (is_ipv4_only && network.settings.driver.is_overlay()) || endpoint.exposed.is_some() {
         return None;
     }
     Some((network, endpoint))
