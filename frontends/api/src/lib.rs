@@ -48,6 +48,10 @@ pub const WEB_PORT: u16 = 9680;
 /// Maximum size of a request body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
 
+/// Maximum size of a call from Docker or a CNI runtime, in bytes. They list each published port separately, and all TCP
+/// and UDP ports together take about 16 MiB.
+pub const MAX_PLUGIN_BODY: usize = 64 << 20;
+
 /// The secret that unlocks the unredacted topology and `explain` on the public socket.
 // It does not implement `Debug`, so that it cannot be logged by accident.
 #[derive(Serialize, Deserialize)]

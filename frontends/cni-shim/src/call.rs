@@ -8,7 +8,7 @@ use crate::Error;
 
 /// The daemon's API path for CNI requests.
 const PATH: &str = "/v1/plugin/cni";
-const MAX_BODY_BYTES: usize = 1 << 20;
+const MAX_BODY_BYTES: usize = 64 << 20;
 
 /// One invocation of the plugin, as the container runtime made it.
 #[derive(Debug, Clone)]
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn request_contains_cni_variables_and_configuration() {
-        assert_eq!((PATH, MAX_BODY_BYTES), (api::path::CNI, api::MAX_BODY));
+        assert_eq!((PATH, MAX_BODY_BYTES), (api::path::CNI, api::MAX_PLUGIN_BODY));
         let all = [("PATH", "/bin"), ("CNI_COMMAND", "ADD"), ("CNI_ARGS", "a=b"), ("CNI_COMMAND", "DEL")];
         let mut call = Call::new(all.into_iter().map(|(name, value)| (name.into(), value.into())));
         assert_eq!(call.command(), "ADD");

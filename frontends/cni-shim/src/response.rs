@@ -6,7 +6,7 @@ use crate::Error;
 
 const MAX_HEADERS: usize = 32;
 
-/// Maximum response size. A result can repeat much of a configuration, which may be up to 1 MiB.
+/// Maximum response size. A result repeats the configuration's previous result, but not its port mappings.
 pub const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// A complete response from the daemon.

@@ -85,9 +85,12 @@ fn input(verb: &'static str) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     std::io::stdin()
         .lock()
-        .take(api::MAX_BODY as u64)
+        .take(api::MAX_BODY as u64 + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| Error::Input { verb, reason: error.to_string() })?;
+    if bytes.len() > api::MAX_BODY {
+        return Err(Error::Input { verb, reason: format!("it exceeds the limit of {} bytes", api::MAX_BODY) });
+    }
     Ok(bytes)
 }
 

@@ -379,6 +379,7 @@ fn plugin_rejects_invalid_input() {
     let assert_fails =
         |document: Value, part: &str| fixture.assert_fails("trunkline-macvlan", &["create"], &document, part);
     assert_fails(json!({}), "missing field `name`");
+    assert_fails(json!({"name": "n".repeat(api::MAX_BODY)}), "exceeds the limit of 1048576 bytes");
     assert_fails(
         network("n", json!({"driver": "trunkline-ipvlan"})),
         "driver \"trunkline-ipvlan\", but this plugin is trunkline-macvlan",

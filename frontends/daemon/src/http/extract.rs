@@ -17,18 +17,18 @@ pub(crate) fn reference(path: Reference) -> Result<String, ApiError> {
     path.map(|Path(reference)| reference).map_err(|error| ApiError::new(error.status(), error.body_text()))
 }
 
-/// Returns the request body, or an API error if it is too large or could not be read.
-pub(crate) fn bytes(payload: Payload) -> Result<Bytes, ApiError> {
+/// Returns the request body, or an API error if it could not be read or has exceeded its route's `limit` in bytes.
+pub(crate) fn bytes(payload: Payload, limit: usize) -> Result<Bytes, ApiError> {
     payload.map_err(|error| match error.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
-            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("request body exceeds the limit of {MAX_BODY} bytes"))
+            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("request body exceeds the limit of {limit} bytes"))
         }
         status => ApiError::new(status, error.body_text()),
     })
 }
 
 pub(crate) fn payload<T: DeserializeOwned>(payload: Payload) -> Result<T, ApiError> {
-    let bytes = bytes(payload)?;
+    let bytes = bytes(payload, MAX_BODY)?;
     body::parse(&bytes)
 }
 

@@ -25,7 +25,7 @@ pub(crate) async fn call(State(app): State<App>, caller: Extension<Caller>, body
         return Err(ApiError::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root"));
     }
 
-    let body = extract::bytes(body)?;
+    let body = extract::bytes(body, api::MAX_PLUGIN_BODY)?;
     let start = Instant::now();
     let response = ::cni::call(&app.engine, &body);
     record_metrics(&app, &response, start);

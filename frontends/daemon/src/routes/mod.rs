@@ -81,7 +81,7 @@ pub(crate) fn paths() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::EXPORT, get(handlers::records)),
         (path::METRICS, get(handlers::metrics)),
         (path::STATS, get(crate::diagnosis::stats::get)),
-        (path::CNI, post(cni::call)),
+        (path::CNI, post(cni::call).layer(DefaultBodyLimit::max(api::MAX_PLUGIN_BODY))),
     ];
     handlers.extend(cluster::handlers());
     handlers

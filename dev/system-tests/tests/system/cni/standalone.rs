@@ -183,16 +183,16 @@ fn plugin_validates_config_size_and_syntax() {
     let result = format!(r#"{{"a":"{}"}}"#, "x".repeat(2_000_000));
     let daemon = FakeDaemon::start(response("200 OK", &result), 100_000);
     let mut configuration = daemon.configuration();
-    configuration["more"] = "y".repeat(api::MAX_BODY - 1000).into();
+    configuration["more"] = "y".repeat(api::MAX_PLUGIN_BODY - 1000).into();
     let output = invoke(&program, "ADD", &configuration);
     assert!(output.status.success(), "{:?}", output.status);
     assert!(output.stdout.len() == result.len() + 1, "{:?}", output.status);
     let received = daemon.received.join().unwrap();
     assert!(received.ends_with(configuration.to_string().as_bytes()));
-    configuration["more"] = "y".repeat(api::MAX_BODY).into();
+    configuration["more"] = "y".repeat(api::MAX_PLUGIN_BODY).into();
     let (code, text) = failed(&invoke(&program, "ADD", &configuration), "1.1.0");
     assert!(code == 7, "{text}");
-    assert!(text.contains("1048576 bytes"), "{text}");
+    assert!(text.contains("67108864 bytes"), "{text}");
     for wrong in ["", "{", "[]", r#"{"socket": 5}"#] {
         let output = run(command(&program, &[("CNI_COMMAND", "ADD")]), wrong.as_bytes());
         let (code, text) = failed(&output, "1.1.0");

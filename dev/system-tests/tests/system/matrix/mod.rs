@@ -15,6 +15,7 @@ mod overlay;
 mod overlay_policy;
 mod parent;
 mod ports;
+mod router_addresses;
 mod routing;
 mod scene;
 mod sysctls;
@@ -130,6 +131,7 @@ const FEATURES: &[Feature] = &[
         .options(&["routers"])
         .except(&[(Rootless, Rejected("router addresses"))]),
     feature("Published ports on macvlan", ports::on_macvlan),
+    feature("Thousands of published ports", ports::large_range),
     feature("Web port", ports::web_port),
     feature("Loopback ports are closed on the LAN", ports::private).except(&[(Run, Rejected("omit the address"))]),
     feature("No routing between a LAN and other networks", ports::no_routing)

@@ -42,6 +42,18 @@ pub(super) fn on_macvlan(scene: &Scene<'_>) -> Outcome {
     Ok(())
 }
 
+/// Docker and CNI runtimes send an entry for each port.
+pub(super) fn large_range(scene: &Scene<'_>) -> Outcome {
+    // The first range is the default of Asterisk. CNI's entries are shorter, so it takes more to make a large request.
+    let range = if scene.kind == Runtime::Cni { "10000-50000" } else { "10000-20000" };
+    let web = scene.start_on_lan(LAN, &format!("--publish={range}:{range}/udp --publish=60000:5060/udp"))?;
+    let router = Sandbox::open(&scene.router.path()).unwrap();
+    for (published, target) in [(20_000, 20_000), (60_000, 5060)] {
+        until!(udp(&router, SocketAddr::new(web.address(), published), &web.netns, target).is_some());
+    }
+    Ok(())
+}
+
 pub(super) fn web_port(scene: &Scene<'_>) -> Outcome {
     let flags = match scene.kind {
         Runtime::Docker | Runtime::Run => "--label=trunkline.port=8096",

@@ -195,7 +195,8 @@ fn endpoints(api: &mut Builder) {
         .body_as::<String>("application/octet-stream")
         .response::<Object>(200, "The CNI result. The body is empty for commands that have no result.")
         .response::<Object>(422, "An error in the format defined by the CNI specification.")
-        .error(403, "The caller is not root.");
+        .error(403, "The caller is not root.")
+        .error(413, &format!("The request body exceeds {} bytes.", api::MAX_PLUGIN_BODY));
 }
 
 fn sandboxes(api: &mut Builder) {

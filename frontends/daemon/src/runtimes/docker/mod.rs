@@ -51,7 +51,7 @@ pub(crate) fn routes(engine: Arc<Engine>, names: Option<Arc<DockerNames>>) -> Ro
     };
     Router::new()
         .route(&format!("{ROUTE}/{{plugin}}/{{method}}"), post(handler))
-        .layer(DefaultBodyLimit::max(api::MAX_BODY))
+        .layer(DefaultBodyLimit::max(api::MAX_PLUGIN_BODY))
 }
 
 fn handle(

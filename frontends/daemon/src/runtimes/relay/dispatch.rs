@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::heartbeat::Monitor;
-use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use docker::{CONTENT_TYPE, Method, Plugin};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode, header};
 use model::ErrorCode;
@@ -89,10 +89,11 @@ impl Relay {
         if head.method != hyper::Method::POST {
             return StatusCode::METHOD_NOT_ALLOWED.into_response();
         }
-        let Ok(body) = axum::body::to_bytes(Body::new(body), api::MAX_BODY).await else {
-            return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+        let body = match read_body(body).await {
+            Ok(Some(body)) => body,
+            Ok(None) => return too_large(plugin).into_response(),
+            Err(_) => return StatusCode::BAD_REQUEST.into_response(),
         };
-        let body = String::from_utf8_lossy(&body).into_owned();
         let call = Call { plugin: plugin.name(), method: head.uri.path().to_owned(), body };
 
         let reply = match Method::of(plugin, &call.method) {
@@ -106,7 +107,7 @@ impl Relay {
                 Err(reason) => refusal(plugin, &reason),
             },
         };
-        (reply.status, [(header::CONTENT_TYPE, CONTENT_TYPE)], reply.body).into_response()
+        reply.into_response()
     }
 
     /// Returns the daemon's response to a notification, or queues it.
@@ -236,6 +237,34 @@ impl Relay {
             None => "the daemon does not start or does not respond".into(),
         }
     }
+}
+
+impl IntoResponse for Reply {
+    fn into_response(self) -> Response {
+        (self.status, [(header::CONTENT_TYPE, CONTENT_TYPE)], self.body).into_response()
+    }
+}
+
+/// Returns the body of a call, or `None` if it is too large. Even such a body is read to its end, because Docker does
+/// not look at the response if it could not finish sending.
+async fn read_body(mut body: Incoming) -> Result<Option<String>, hyper::Error> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        if let Some(data) = frame?.data_ref()
+            && bytes.len() <= api::MAX_PLUGIN_BODY
+        {
+            bytes.extend_from_slice(data);
+        }
+    }
+    Ok((bytes.len() <= api::MAX_PLUGIN_BODY).then(|| String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+fn too_large(plugin: Plugin) -> Reply {
+    let message = format!(
+        "the request from Docker exceeds the limit of {} bytes; hint: publish fewer ports",
+        api::MAX_PLUGIN_BODY
+    );
+    success(&docker::error_body(plugin, ErrorCode::RequestTooLarge, &message))
 }
 
 fn success(body: &Value) -> Reply {
