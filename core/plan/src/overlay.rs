@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use ipnet::{IpNet, Ipv6Net};
-use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution, Settings};
+use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution, Settings, Subnet};
 
 use crate::object::{
     Concealment, Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Port, Route, Sysctl, VethPeer, Vxlan,
@@ -307,11 +307,15 @@ pub fn gateway_address(prefix: &IpNet) -> Option<IpNet> {
 
 /// Returns whether endpoints of `network` get an egress interface.
 pub fn has_egress(network: &Network) -> bool {
-    let settings = &network.settings;
+    needs_egress(&network.settings, &network.subnets)
+}
+
+/// Works like [`has_egress`] for a network that may not exist yet.
+pub fn needs_egress(settings: &Settings, subnets: &[Subnet]) -> bool {
     if !settings.driver.is_overlay() || settings.internal {
         return false;
     }
-    settings.driver.has_stored_peers() || network.subnets.iter().all(|subnet| subnet.gateway.is_none())
+    settings.driver.has_stored_peers() || subnets.iter().all(|subnet| subnet.gateway.is_none())
 }
 
 /// Returns whether an endpoint's egress interface carries only IPv6.

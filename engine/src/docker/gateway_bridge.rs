@@ -21,7 +21,7 @@ const HINT: &str = "create the network with another --subnet, or without one";
 
 /// Fails if the bridge exists, and Docker could therefore not start a container on a network with these `subnets`.
 pub(super) fn reject_overlap(cx: &Context, settings: &Settings, subnets: &[Subnet]) -> Result<(), Error> {
-    if !needs_bridge(settings) {
+    if !plan::overlay::needs_egress(settings, subnets) {
         return Ok(());
     }
     match bridge_subnets(cx)?.and_then(|bridge| describe_overlap(subnets, &bridge)) {
@@ -35,7 +35,7 @@ pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
     let mut overlays = BTreeMap::new();
     for docker in runtime_names::bound_networks(cx) {
         if let Ok(network) = binding::bound_network(cx, &docker.id)
-            && needs_bridge(&network.settings)
+            && plan::overlay::has_egress(&network)
         {
             overlays.insert(network.name.clone(), network);
         }
@@ -49,11 +49,6 @@ pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
         }
     }
     found
-}
-
-/// Returns whether the containers of such a network leave it through the bridge.
-fn needs_bridge(settings: &Settings) -> bool {
-    settings.driver.has_stored_peers() && !settings.internal && settings.via.is_empty()
 }
 
 /// Returns the subnets of the bridge, or `None` if Docker has yet to create it.

@@ -46,7 +46,8 @@ pub(super) fn record_interface(cx: &Context, handoff: &Handoff, link: &ObservedL
     persist::set_handoff(cx, Handoff { interface, ..handoff.clone() })
 }
 
-/// Returns the new endpoints whose interface has yet to be recorded, and for each whether it is time to look.
+/// Returns the new endpoints whose interface has yet to be recorded or announced, and for each whether it is time to
+/// look. The interface of an overlay is never recorded.
 pub(crate) fn unrecorded_interfaces(cx: &Context) -> Vec<(EndpointId, bool)> {
     let registry = cx.registry.lock();
     let now = system::now();
@@ -58,7 +59,8 @@ pub(crate) fn unrecorded_interfaces(cx: &Context) -> Vec<(EndpointId, bool)> {
             && matches!(handoff.stage, Stage::Staged | Stage::Live)
             && let Some(endpoint) = registry.endpoints.get(&handoff.endpoint)
             && let Some(network) = registry.networks.get(&endpoint.network)
-            && !network.settings.driver.is_overlay()
+            && (!network.settings.driver.is_overlay()
+                || registry.endpoints.handoff_progress(&endpoint.id).needs_announcement)
         {
             unrecorded.push((handoff.endpoint.clone(), SETTLING_MS.contains(&age)));
         }

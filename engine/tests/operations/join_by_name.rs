@@ -407,6 +407,14 @@ fn overlay_on_the_subnet_of_dockers_gateway_bridge_is_named() {
         assert_error(&error, ErrorCode::SubnetOverlap, &["docker_gwbridge"]);
     }
 
+    // An overlay without a store uses the bridge too, unless it has a gateway of its own.
+    let mut pair = overlay(&[], &[("remote", "192.168.56.12"), ("vxlanid_list", "42")]).with_docker_ipam(DOCKERS_NEXT);
+    assert_error(&pair.run(&host, "pair").unwrap_err(), ErrorCode::SubnetOverlap, &["docker_gwbridge"]);
+    pair.spec.gateways.push("172.18.0.254".into());
+    pair.run(&host, "pair").unwrap();
+    assert_eq!(warnings(), [""; 0]);
+    down(&host);
+
     // Neither an internal overlay nor one without Docker uses that bridge.
     let mut internal = overlay(&["172.18.5.0/24"], &[]);
     internal.spec.internal = true;

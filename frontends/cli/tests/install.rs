@@ -210,6 +210,18 @@ fn cni_plugin_that_someone_else_wrote_is_neither_replaced_nor_removed() {
     }
 }
 
+/// The DaemonSet of the same release writes the same bytes as the package would.
+#[test]
+fn identical_cni_plugin_is_removed_only_if_we_installed_it() {
+    let root = fake_root(false);
+    let plugin = root.path().join("opt/cni/bin/trunkline-cni");
+    fs::create_dir_all(plugin.parent().unwrap()).unwrap();
+    fs::copy(root.path().join("usr/lib/trunkline/trunkline-cni"), &plugin).unwrap();
+
+    assert!(ok(&root, "--cni --uninstall").starts_with("skipped /opt/cni/bin/trunkline-cni"));
+    assert!(plugin.exists());
+}
+
 #[test]
 fn symlink_follows_its_plugin_to_another_directory() {
     let root = fake_root(false);

@@ -92,7 +92,9 @@ impl Service {
 
     /// Returns the state to report to the daemon.
     pub(crate) fn report(&self) -> Report {
-        Report { unresponsive: self.monitor.unresponsive(), ..self.stats.report() }
+        let for_all_domains = self.upstream.0.iter().filter(|server| server.domain.is_none());
+        let configured = for_all_domains.map(|server| server.address).take(Report::MAX_SERVERS).collect();
+        Report { unresponsive: self.monitor.unresponsive(), configured, ..self.stats.report() }
     }
 
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Table> {

@@ -104,7 +104,7 @@ fn check_route(
         let rule =
             cx.rule(site, flow, Some(table)).map_or("a routing rule".into(), |rule| format!("routing rule {rule}"));
         summary = format!("{summary}, because {rule} selects table {table}");
-        command = if is_overlay { format!("{command} table {table}") } else { exception(endpoint, destination)? };
+        command = exception(endpoint, destination)?;
     }
 
     let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary)
@@ -113,9 +113,9 @@ fn check_route(
     Some(step)
 }
 
-/// Returns the command that puts the host's own routes to a LAN ahead of all other rules. It covers the whole subnet,
-/// because the replies of exposed services go to any device there. A rule without a priority goes first
-/// (`fib_default_rule_pref` in net/core/fib_rules.c).
+/// Returns the command that puts the host's own routes to a network ahead of all other rules. It covers the whole
+/// subnet, because the same rule diverts the packets for its other containers and devices. A rule without a priority
+/// goes first (`fib_default_rule_pref` in net/core/fib_rules.c).
 fn exception(endpoint: &EndpointView, address: IpAddr) -> Option<String> {
     let assigned = endpoint.addresses.iter().find(|own| own.addr() == address);
     let subnet = assigned.copied().or(IpNet::new(address, plan::ADVERTISED_PREFIX_LEN).ok())?.trunc();

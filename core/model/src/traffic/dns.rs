@@ -28,10 +28,12 @@ pub struct Report {
     pub upstream_failures: u64,
     /// The upstream servers that have stopped responding.
     pub unresponsive: Vec<SocketAddr>,
+    /// The upstream servers that its settings name in place of the host's.
+    pub configured: Vec<SocketAddr>,
 }
 
 impl Report {
-    /// The maximum length of [`Self::unresponsive`].
+    /// The maximum length of [`Self::unresponsive`] and of [`Self::configured`].
     pub const MAX_SERVERS: usize = 16;
 }
 

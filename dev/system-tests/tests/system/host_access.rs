@@ -3,8 +3,10 @@
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use socket2::{Domain, Socket, Type};
 use testkit::{EtcdCluster, Host, TestDaemon, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::encrypted::FLAGS;
 
@@ -168,22 +170,53 @@ fn source_seen(from: &Host, to: &Host, address: &str) -> Option<IpAddr> {
 
 /// Tailscale offers every local address as a path, and would otherwise run its tunnel inside an overlay on itself.
 #[test]
-fn tailscales_own_packets_never_enter_an_overlay() {
+fn only_the_tunnel_of_tailscale_stays_out_of_an_overlay() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = start(&underlay, &etcd, "-o host_access=true");
     let host = &underlay.hosts[0];
+    let peer = &underlay.hosts[1];
+    let _server = listen(peer, 80);
+    let receiver = peer.enter(|| UdpSocket::bind("[::]:41641").unwrap()).unwrap();
+    receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+
     // Tailscale gives its own packets the mark 0x80000, and those that it forwards 0x40000.
-    let reaches = |address: &str, mark: u32| {
-        host.output("ping", ["-c", "1", "-W", "1", "-m", &mark.to_string(), address]).unwrap().success()
+    let connect = |kind: Type, address: &str, port: u16, mark: u32| {
+        let to = SocketAddr::new(address.parse().unwrap(), port);
+        let socket = host.enter(|| Socket::new(Domain::for_address(to), kind, None).unwrap()).unwrap();
+        socket.set_mark(mark).unwrap();
+        socket.connect_timeout(&to.into(), TIMEOUT).map(|()| socket)
+    };
+    let datagram_arrives = |address: &str, mark: u32| {
+        let socket = connect(Type::DGRAM, address, 41641, mark).unwrap();
+        socket.send(b"hello").is_ok() && receiver.recv(&mut [0; 8]).is_ok()
     };
 
     for address in host_addresses(&cluster.daemons[1]) {
-        until!(reaches(&address, 0));
-        until!(reaches(&address, 0x40000));
-        assert!(!reaches(&address, 0x80000), "{address}");
+        until!(datagram_arrives(&address, 0));
+        until!(datagram_arrives(&address, 0x40000));
+        // `tailscale serve` connects to its targets with the same mark.
+        until!(connect(Type::STREAM, &address, 80, 0x80000).is_ok());
+        assert!(connect(Type::DGRAM, &address, 41641, 0x80000).unwrap().send(b"hello").is_err(), "{address}");
     }
-    until!(reaches("192.168.56.12", 0x80000));
+    until!(datagram_arrives("192.168.56.12", 0x80000));
+}
+
+/// An exit node diverts every address, so a fix for one container would leave the others unreachable.
+#[test]
+fn printed_routing_rule_covers_the_whole_overlay() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let cluster = start(&underlay, &etcd, "-o host_access=true");
+    let host = &underlay.hosts[0];
+    let containers = [0, 1].map(|at| container(&cluster.daemons[at], &format!("--ip 10.9.0.20{at}")));
+    let _servers = containers.each_ref().map(|container| listen(container, 80));
+    let reaches_both = || connects(host, "10.9.0.200", 80) && connects(host, "10.9.0.201", 80);
+    until!(reaches_both());
+
+    sh(host, "ip link add vpn up type bridge; ip route add 10.9.0.0/24 dev vpn table 52; ip rule add table 52");
+    advice::follow_check(&cluster.daemons[0]);
+    until!(reaches_both());
 }
 
 #[test]

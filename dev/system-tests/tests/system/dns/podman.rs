@@ -304,6 +304,18 @@ fn chosen_server_that_podman_drops_is_reported() {
 }
 
 #[test]
+fn chosen_server_that_answers_anyway_is_accepted() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+
+    fixture.run("app", "--network lan --dns 192.168.1.1");
+    assert_eq!(fixture.dig("app", "169.254.53.53", "www.example.test"), "203.0.113.1");
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(!report.stdout.contains("[dns_"), "{report}");
+}
+
+#[test]
 fn no_directory_of_the_dns_server_leads_to_the_files_of_the_host() {
     let (_switch, host, _router, _upstream) = lan();
     let fixture = start_as_root(&host);

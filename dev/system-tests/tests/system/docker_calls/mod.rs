@@ -5,6 +5,7 @@ mod recording;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use packet::{Frame, Payload};
 use serde_json::{Value, json};
@@ -116,7 +117,7 @@ fn run_lifecycle(plugins: &mut Plugins<'_>, host: &Host, sandbox: &Host) {
         if plugins.json("endpoint ls")[0]["path"] == json!(sandbox.path()) {
             break;
         }
-        std::thread::sleep(std::time::Duration::from_millis(100));
+        std::thread::sleep(Duration::from_millis(100));
     }
     assert_eq!(plugins.json("endpoint ls")[0]["path"], json!(sandbox.path()), "{}", plugins.daemon.log());
     let wire = host.capture("eth0").unwrap();
@@ -229,4 +230,49 @@ fn plugins_report_capabilities_and_reject_invalid_requests() {
     assert!(first != second, "{first} {second}");
     assert!(chosen(true).as_str().unwrap().starts_with("fd"), "{first} {second}");
     assert_eq!(plugins.json("check"), json!([]));
+}
+
+#[test]
+fn request_that_is_too_large_is_refused_in_words() {
+    let host = Host::new("host").unwrap();
+    let plugins = Plugins::start(&host, false);
+    let request = json!({ "NetworkID": NID, "EndpointID": EID, "Options": { "padding": "x".repeat(80 << 20) } });
+    let error = plugins.expect_error(MACVLAN, "NetworkDriver.CreateEndpoint", &request);
+    assert!(error.contains("exceeds the limit of 67108864 bytes"), "{error}");
+}
+
+/// Docker brings an interface up only after it has moved it, and no event in the host's namespace shows that.
+#[test]
+fn overlay_interface_that_comes_up_late_is_announced() {
+    const OVERLAY: &str = "trunkline-overlay";
+    let [host, sandbox, peer] = ["host", "sandbox", "peer"].map(|name| Host::new(name).unwrap());
+    host.wire("eth0", &peer, "eth0").unwrap();
+    host.add_address("eth0", "192.168.56.11/24").unwrap();
+    peer.add_address("eth0", "192.168.56.12/24").unwrap();
+    peer.run("ip", "link add vxlan0 up type vxlan id 42 dstport 4789".split(' ')).unwrap();
+    let mut plugins = Plugins::start(&host, false);
+
+    let options = json!({ "remote": "192.168.56.12", "vxlanid_list": "42" });
+    let network = json!({ "NetworkID": NID, "IPv6Data": [],
+        "Options": { "com.docker.network.internal": true, "com.docker.network.generic": options },
+        "IPv4Data": [{ "AddressSpace": "LocalDefault", "Pool": "10.1.0.0/24", "Gateway": "10.1.0.1/24" }] });
+    plugins.call(OVERLAY, "NetworkDriver.CreateNetwork", network);
+    let endpoint =
+        json!({ "NetworkID": NID, "EndpointID": EID, "Options": {}, "Interface": { "Address": "10.1.0.7/24" } });
+    plugins.call(OVERLAY, "NetworkDriver.CreateEndpoint", endpoint);
+    let join = json!({ "NetworkID": NID, "EndpointID": EID, "SandboxKey": sandbox.path(), "Options": {} });
+    let join = plugins.call(OVERLAY, "NetworkDriver.Join", join);
+    let link = join["InterfaceName"]["SrcName"].as_str().unwrap();
+
+    let capture = peer.capture("vxlan0").unwrap();
+    host.run("ip", ["link", "set", link, "netns", &sandbox.path().display().to_string()]).unwrap();
+    until!(plugins.json("endpoint ls")[0]["path"] == json!(sandbox.path()));
+    // The daemon waits briefly for the interface, and this must be later than that.
+    std::thread::sleep(Duration::from_secs(3));
+    sandbox.add_address(link, "10.1.0.7/24").unwrap();
+    sandbox.set_up(link).unwrap();
+
+    let started = Instant::now();
+    until!(capture.count(|frame| matches!(frame.payload, Payload::Arp(arp) if arp.sender == arp.target)) > 0);
+    assert!(started.elapsed() < Duration::from_secs(30), "only the periodic audit has sent the announcement");
 }

@@ -147,6 +147,10 @@ impl Item {
         let outcome = match self.state(root, &destination)? {
             PathState::Missing => Outcome::Absent,
             PathState::Unmanaged => Outcome::Foreign,
+            // The DaemonSet of the same release writes the same bytes, so only the list shows that a copy is ours.
+            PathState::Current if self.is_copy() && !copies::is_listed(root, &self.path).map_err(list_error)? => {
+                Outcome::Foreign
+            }
             PathState::Current | PathState::Outdated => {
                 fs::remove_file(&destination).map_err(|source| file_error("remove", &destination, source))?;
                 Outcome::Removed

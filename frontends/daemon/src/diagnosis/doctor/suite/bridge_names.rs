@@ -3,7 +3,7 @@
 //! Podman lists the servers of a container's networks in random order. If they disagree, the container loses some of
 //! its names after some of its starts.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use engine::Outcome;
 use explain::Family;
@@ -110,6 +110,9 @@ fn ignored_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAdd
     let listed = cx.listing().as_ref().ok()?.iter().find(|listed| listed.id() == id.as_str())?;
 
     let mut used = cx.app.engine.chosen_podman_servers(endpoint.namespace.inode);
+    if used.is_empty() && servers.iter().any(|server| container.is_forwarder(*server)) {
+        used = default_upstreams(container);
+    }
     used.extend(servers);
     let chosen = listed.chosen_dns_servers();
     let is_caused_by_network = servers.iter().any(|server| endpoint.resolver.servers.contains(server));
@@ -117,6 +120,22 @@ fn ignored_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAdd
         return None;
     }
     chosen.first().copied()
+}
+
+/// Returns the servers to which Trunkline's DNS server forwards the container's queries for public names.
+fn default_upstreams(container: &Container<'_>) -> Vec<IpAddr> {
+    let report = container.cx.app.metrics.dns.latest().unwrap_or_default();
+    let mut servers: Vec<IpAddr> = report.configured.iter().map(SocketAddr::ip).collect();
+    if servers.is_empty() {
+        servers = Sender::Host.resolver().servers;
+    }
+
+    // A cache on the host does not reveal its own servers, but most likely it has them from the same DHCP server.
+    if servers.iter().all(IpAddr::is_loopback) {
+        let leased = container.endpoint.lease.iter().flat_map(|lease| &lease.dns);
+        servers.extend(leased.copied().map(IpAddr::V4));
+    }
+    servers
 }
 
 fn describe_ignored(container: &Container<'_>, server: IpAddr) -> String {
