@@ -38,7 +38,8 @@ pub(crate) fn recovery_place(state: &State) -> Option<String> {
     if state.directory.members.len() == 1 {
         return Some(name.clone());
     }
-    Some(format!("{name} (or, if {name} is gone or went down before the others, on the member that worked last)"))
+    let or_gone = if first.serial == state.host.serial { "" } else { "is gone or " };
+    Some(format!("{name} (or, if {name} {or_gone}went down before the others, on the member that worked last)"))
 }
 
 /// Warns if the cluster has enough running hosts to survive a failure, but too few voters. Hosts behind NAT cannot

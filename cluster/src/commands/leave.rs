@@ -43,7 +43,9 @@ pub(super) fn leave(cluster: &Cluster, node: &Node, force: bool) -> Result<Vec<S
     }
 
     if !was_last && node.engine()?.cached_hosts().iter().any(|host| host.this && host.endpoints > 0) {
-        warnings.push("this host's containers keep their addresses, which the cluster may now assign to others".into());
+        let warning = "this host's overlays no longer reach the other hosts, and its containers keep their addresses, \
+                       which the cluster may now assign to others";
+        warnings.push(warning.into());
     }
 
     node.finish(|state| state.phase = Phase::Leaving { was_last })?;

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use engine::Engine;
-use model::FindingCode::{CertificateInvalid, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
+use model::FindingCode::{
+    CertificateInvalid, HostAddressChanged, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown,
+};
 use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
 use model::view::{Finding, HostView, StoreState};
 
@@ -95,7 +97,9 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
     } else if invalid_certificate.is_some() {
         (0, format!("This host's certificate is not valid at its current time. {TRAFFIC}."))
     } else {
-        tolerance(&hosts, quorum)
+        let mut findings = health.iter().filter(|it| it.reported.is_some()).filter_map(|it| it.finding.as_ref());
+        let warning_names_place = findings.any(|it| matches!(it.code, HostAddressChanged | StoreMemberDamaged));
+        tolerance(&hosts, quorum, warning_names_place)
     };
 
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
@@ -232,8 +236,9 @@ fn member_names(hosts: &[ClusterHost], role: StoreRole, state: EtcdState) -> Vec
         .collect()
 }
 
-/// Returns how many more voters can fail, and a description for the operator.
-fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
+/// Returns how many more voters can fail, and a description for the operator. See [`outage_advice`] for the last
+/// argument.
+fn tolerance(hosts: &[ClusterHost], quorum: bool, warning_names_place: bool) -> (usize, String) {
     let up = member_names(hosts, StoreRole::Voter, EtcdState::Online);
     let down = member_names(hosts, StoreRole::Voter, EtcdState::Offline);
     let learners = member_names(hosts, StoreRole::Learner, EtcdState::Online);
@@ -263,9 +268,6 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         let names = rejecting.join(" and ");
         format!("This host cannot connect to {names}, because one side rejects the other's certificate. {TRAFFIC}.")
     } else if !quorum {
-        let copies = [&up[..], &learners].concat().join(" or ");
-        let place =
-            if copies.is_empty() { "on a voter or learner, or with a backup".into() } else { format!("on {copies}") };
         let fix = match spare {
             Some(_) if faulty.iter().any(|host| host.store_problem == Some(StoreDiskSlow)) => {
                 "Its voters respond, but a disk is too slow.".to_owned()
@@ -274,17 +276,14 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
                 "Its voters respond, so check the network between them: that {}.",
                 crate::connection_requirements()
             ),
-            None => format!(
-                "This host cannot reach {lost}, so check its own network, and confirm the outage from another \
-                 machine. Bring back {lost}. If that is impossible, run `trunkline cluster recover` {place}."
-            ),
+            None => outage_advice(hosts, &[&up[..], &learners].concat(), warning_names_place),
         };
         format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {fix}")
     } else if spare.is_some_and(|spare| spare > 0) {
         "The cluster survives the loss of any one host.".to_owned()
     } else if spare.is_none() {
         format!("This host is connected to the store, but {lost} did not accept a new connection.")
-    } else if faulty.iter().any(|host| host.store_online == Some(false)) {
+    } else if faulty.iter().any(|host| is_lost(host)) || hosts.iter().any(|host| host.this && is_lost(host)) {
         format!("The store on {lost} is down, so the cluster does not survive the loss of {voters}.")
     } else if !down.is_empty() {
         format!(
@@ -305,6 +304,35 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
 
     let tolerated = if quorum { spare.unwrap_or(0) } else { 0 };
     (tolerated, summary)
+}
+
+fn is_lost(host: &ClusterHost) -> bool {
+    host.role == StoreRole::Voter && host.store_online == Some(false)
+}
+
+/// Says what to do if most voters are down. `copies` are the members whose etcd still runs.
+///
+/// Two recoveries would split the cluster, so this names no host for one if a warning in the same output already does.
+fn outage_advice(hosts: &[ClusterHost], copies: &[&str], warning_names_place: bool) -> String {
+    let mut sentences = Vec::new();
+    if hosts.iter().any(|host| host.this && is_lost(host)) {
+        sentences.push("The store on this host is down, so follow the advice of `trunkline check`.".to_owned());
+    }
+
+    let others = hosts.iter().filter(|host| !host.this && is_lost(host));
+    let lost = Vec::from_iter(others.map(|host| host.name.as_str())).join(" and ");
+    if !lost.is_empty() {
+        sentences.push(format!(
+            "This host cannot reach {lost}, so check its own network, and confirm the outage from another machine. \
+             Bring back {lost}."
+        ));
+    }
+
+    if !warning_names_place {
+        let place = if copies.is_empty() { "a voter or learner, or with a backup".into() } else { copies.join(" or ") };
+        sentences.push(format!("If that is impossible, run `trunkline cluster recover` on {place}."));
+    }
+    sentences.join(" ")
 }
 
 fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {
@@ -361,9 +389,21 @@ mod tests {
             ("FL", true, 0, "The disk on a is full"),
             ("VVV", false, 0, "check the network"),
         ] {
-            let (count, summary) = tolerance(&hosts(members), quorum);
+            let (count, summary) = tolerance(&hosts(members), quorum, false);
             assert!(count == tolerated, "{members}: {count}, {summary}");
             assert!(summary.contains(fragment), "{members}: {count}, {summary}");
         }
+    }
+
+    #[test]
+    fn host_is_not_told_to_bring_itself_back() {
+        let mut members = hosts("vvV");
+        members[0].this = true;
+        let (_, summary) = tolerance(&members, false, false);
+        assert!(summary.contains("The store on this host is down"), "{summary}");
+        assert!(summary.contains("Bring back b. If that is impossible"), "{summary}");
+
+        let (_, summary) = tolerance(&members, false, true);
+        assert!(!summary.contains("recover"), "{summary}");
     }
 }

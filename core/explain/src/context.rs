@@ -14,7 +14,7 @@ use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::runtime::Silence;
 use crate::url::Url;
-use crate::{Place, Protocol, Step};
+use crate::{Place, Protocol, Step, step};
 
 /// The source ports of probes: Linux's ephemeral range, within which egress NAT preserves a port.
 const MARKS: Range<u16> = 32_768..61_000;
@@ -188,10 +188,14 @@ impl<'a> RequestContext<'a> {
 
     /// Returns the instruction to set a network's option, or the reason why Trunkline would reject that.
     pub(crate) fn set_option(&self, network: &str, key: &str, value: &str) -> String {
-        match self.observer.try_option(network, key, value) {
-            Ok(()) => format!("Run `trunkline network update {network} -o {key}={value}`"),
-            Err(reason) => format!("The option {key}={value} would help, but network {network} rejects it: {reason}"),
-        }
+        let Err(error) = self.observer.try_option(network, key, value) else {
+            return format!("Run `trunkline network update {network} -o {key}={value}`");
+        };
+
+        // `check` uses this text as a hint, so it must not have one of its own.
+        let (reason, hint) = model::split_hint(&error);
+        let remedy = hint.map(|hint| format!(". {}", step::sentence(&hint))).unwrap_or_default();
+        format!("The option {key}={value} would help, but network {network} rejects it: {reason}{remedy}")
     }
 
     /// Returns the instruction to run `command` in the namespace at `path`, which is empty for the host.

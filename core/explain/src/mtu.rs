@@ -8,7 +8,7 @@ use crate::diagnose::{Leg, counted_block, firewall_block};
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Space};
 use crate::query::{Action, Answer};
-use crate::{Cause, Place, Protocol, Status, Step, StepKind, narrate, network_policy, path, trail};
+use crate::{Cause, Place, Protocol, Status, Step, StepKind, narrate, network_policy, path, step, trail};
 
 /// A size that every link carries, in bytes.
 const SMALL: u32 = 68;
@@ -226,6 +226,14 @@ fn too_large(cx: &RequestContext<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32)
     let is_overlay = trail.iter().any(|hop| matches!(hop.at.site.space, Space::Overlay(_)));
     let network =
         trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| cx.place_of(hop.at).network);
+    // A tunnel's padding can let slightly larger packets pass than the overlay's MTU may be set to.
+    let view = cx.inventory.networks.iter().find(|view| Some(&view.name) == network.as_ref());
+    if let Some(warning) = view.and_then(|view| view.warnings.first())
+        && let (problem, Some(hint)) = model::split_hint(warning)
+    {
+        return fail(Place::default()).note(step::sentence(problem)).with_fix(step::sentence(&hint));
+    }
+
     let lower = match network {
         Some(network) => format!("lower that of {network}. {}", cx.set_option(&network, "mtu", &largest.to_string())),
         None => format!("lower the MTU of the sending host to {largest}"),

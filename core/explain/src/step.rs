@@ -54,6 +54,15 @@ impl Step {
     }
 }
 
+/// Capitalizes a part of a message, such as its hint, so that it can stand alone.
+pub(crate) fn sentence(clause: &str) -> String {
+    let mut text = clause.to_owned();
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
+}
+
 /// Joins values with commas.
 pub(crate) fn list<T: ToString>(values: impl IntoIterator<Item = T>) -> String {
     values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")

@@ -67,8 +67,17 @@ pub(crate) fn container_drift_problem(network: &Network, endpoint: &Endpoint, op
 pub(crate) fn changes(ops: &[plan::Op]) -> String {
     // A missing link lacks everything else too.
     let reported = ops.iter().position(|op| matches!(op, plan::Op::AddLink(_))).map_or(ops, |at| &ops[..=at]);
-    // Concealment is not observed, but repeated whenever a link is brought up.
-    reported.iter().filter(|op| !matches!(op, plan::Op::Conceal(_))).map(describe_drift).collect::<Vec<_>>().join(", ")
+
+    let mut phrases = Vec::new();
+    // Hiding a link from DHCP clients is part of bringing it up, and does not show that it was visible.
+    for op in reported.iter().filter(|op| !matches!(op, plan::Op::Conceal(_))) {
+        // The operations can be for several links, such as both ends of a veth pair.
+        let phrase = describe_drift(op);
+        if !phrases.contains(&phrase) {
+            phrases.push(phrase);
+        }
+    }
+    phrases.join(", ")
 }
 
 fn describe_drift(op: &plan::Op) -> String {
@@ -105,4 +114,15 @@ pub(crate) fn parent_down(parent: &LinkName, hint: &str) -> Problem {
 /// Wraps the error from a failed repair.
 pub(crate) fn repair_failed(error: impl ToString) -> Problem {
     Problem::new(FindingCode::RepairFailed, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use plan::Op;
+
+    #[test]
+    fn same_change_on_several_links_is_named_once() {
+        let ops = [Op::SetMtu(1500), Op::SetMtu(1400), Op::SetMtu(1500)];
+        assert_eq!(super::changes(&ops), "MTU is not 1500, MTU is not 1400");
+    }
 }

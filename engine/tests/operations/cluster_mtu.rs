@@ -46,6 +46,27 @@ fn mtu_mismatch_is_reported_until_fixed() {
 }
 
 #[test]
+fn host_with_the_small_mtu_reports_it_too() {
+    for options in [&[][..], &[("mtu", "1450")]] {
+        let cluster = Cluster::new(2);
+        let [small, other] = &cluster.hosts[..] else { unreachable!() };
+        small.engine().create_network(&spec("overlay", "n", &["10.9.0.0/24"], options)).unwrap();
+        cluster.await_network("n");
+        small.attach("n", "c0").unwrap();
+        other.attach("n", "c1").unwrap();
+
+        small.kernel.change_host_link("eth0", |link| link.mtu = 1400);
+        for host in [small, other] {
+            until("the host names the MTU that works", || {
+                let mut found = audit(&host.engine());
+                found.retain(|finding| finding.code == FindingCode::MtuMismatch);
+                matches!(&found[..], [one] if one.hint.as_ref().is_some_and(|hint| hint.contains("-o mtu=1350 n")))
+            });
+        }
+    }
+}
+
+#[test]
 fn ipv6_is_rejected_where_the_underlay_leaves_less_than_1280_bytes() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };

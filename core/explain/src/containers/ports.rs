@@ -72,13 +72,20 @@ impl Closed {
         }
     }
 
-    /// Completes `step` for a port of a host, if a container explains why it is closed.
-    pub(crate) fn on_host(&self, cx: &RequestContext<'_>, host: &HostId, step: &Step) -> Option<Step> {
+    /// Completes `step` for a port of a host, if a container explains why it is closed to `client`.
+    pub(crate) fn on_host(
+        &self,
+        cx: &RequestContext<'_>,
+        client: &PathEnd<'_>,
+        host: &HostId,
+        step: &Step,
+    ) -> Option<Step> {
         let Self { protocol, port, .. } = *self;
         let all = on_host(cx, host, Selector::Port(protocol, port));
-        if let Some((name, url)) = lan::ports::moved_to_lan(cx, &all, port) {
-            let note = format!("{name} publishes its ports on its own address, not on the host's");
-            return Some(step.clone().note(note).with_fix(format!("Open {url} instead")));
+        if let Some((endpoint, url)) = lan::ports::moved_to_lan(cx, &all, port) {
+            let note = format!("{} publishes its ports on its own address, not on the host's", endpoint.name);
+            let fix = lan::advise(cx, client, endpoint, format!("Open {url} instead"));
+            return Some(step.clone().note(note).with_fix(fix));
         }
         if let Some(found) = all.iter().find(|found| found.container.target_of(protocol, port).is_some()) {
             let name = &found.container.name;

@@ -10,7 +10,7 @@ use crate::inventory::Site;
 use crate::observation::{Class, Flow, Route, Space, Traced};
 use crate::query::Action;
 use crate::trail::Handoff;
-use crate::{Cause, Direction, Step, StepKind, narrate, trail};
+use crate::{Cause, Direction, Step, StepKind, lan, narrate, trail};
 
 /// Reports a route that leads elsewhere although the destination is on one of the sender's own subnets.
 pub(super) fn detour(leg: &Leg<'_>) -> Option<Step> {
@@ -71,10 +71,13 @@ pub(super) fn bypasses_nat(leg: &Leg<'_>) -> Option<Step> {
     let summary = format!("{name} replies through {}, which bypasses the NAT of {published}", taken.at.link.name);
     let direct = SocketAddr::new(own, target.port());
     let route = narrate::route_text(&taken);
+    let mut fix = format!("Connect to {direct}, the address of {name} on the LAN, instead of the published port");
+    if let Some(endpoint) = lan::endpoint_at(cx, leg.from, own) {
+        fix = lan::advise(cx, leg.to, endpoint, fix);
+    }
     let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary)
-        .note(format!("The request arrived on {}, but the route back is {route}", request.at.link.name))
-        .with_fix(format!("Connect to {direct}, the address of {name} on the LAN, instead of the published port"));
-    Some(step)
+        .note(format!("The request arrived on {}, but the route back is {route}", request.at.link.name));
+    Some(step.with_fix(fix))
 }
 
 /// Reports a destination on an overlay that the sender is not connected to.

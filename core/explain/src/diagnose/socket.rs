@@ -172,7 +172,7 @@ fn closed_port(leg: &Leg<'_>, hop: Hop<'_>, protocol: PortProtocol, mut step: St
     };
     if site.space == Space::Host {
         let start = format!("Start the service and check its port number{}", container_advice(leg, site));
-        return closed.on_host(cx, &site.host, &step).unwrap_or(step.with_fix(start));
+        return closed.on_host(cx, leg.from, &site.host, &step).unwrap_or(step.with_fix(start));
     }
 
     if hop.seen.destination.ip().is_loopback() {

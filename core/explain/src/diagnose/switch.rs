@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use model::DriverKind;
 use plan::overlay::DOCKER_BRIDGE;
 
 use super::{Leg, control, neighbor};
@@ -11,7 +10,7 @@ use crate::inventory::{PathEnd, Site};
 use crate::observation::{Class, IcmpError, Route};
 use crate::query::{Action, Answer};
 use crate::trail::Handoff;
-use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address};
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, lan};
 
 /// Examines why a packet that left a host was not seen again.
 pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
@@ -165,8 +164,8 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
             "Use an address that is not link-local".into()
         }
         Some(view) if view.settings.host_access => return Some(step.defer_to_check("Run `trunkline check`")),
-        Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
-        _ => leg.cx.set_option(&network, "host_access", "true"),
+        Some(view) => lan::enable_host_access(leg.cx, view),
+        None => leg.cx.set_option(&network, "host_access", "true"),
     };
     Some(step.with_fix(fix))
 }

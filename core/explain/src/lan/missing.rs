@@ -11,7 +11,7 @@ use super::names::{self, Announcement};
 use crate::context::RequestContext;
 use crate::runtime::Selector;
 use crate::url::Url;
-use crate::{Cause, Place, Status, Step, StepKind, containers, diagnose};
+use crate::{Cause, Place, Status, Step, StepKind, containers, diagnose, step};
 
 pub(super) const LIST_URLS: &str = "To list the services and their URLs, run `trunkline status`";
 
@@ -60,10 +60,7 @@ pub(super) fn not_announced(summary: String) -> Step {
 /// Returns the step for a problem that this host already knows.
 pub(crate) fn of_finding(cx: &RequestContext<'_>, cause: Cause, summary: &str, finding: &Finding) -> Step {
     let summary = format!("{summary}: {}", finding.problem);
-    let mut fix = finding.hint.clone().unwrap_or_else(|| "run `trunkline check`".into());
-    if let Some(first) = fix.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
+    let fix = step::sentence(finding.hint.as_deref().unwrap_or("run `trunkline check`"));
     Step::failed(StepKind::Host, cause, cx.place(&cx.this_host()), summary).with_fix(fix)
 }
 

@@ -43,6 +43,27 @@ pub(crate) fn endpoint_at<'a>(cx: &RequestContext<'_>, end: &PathEnd<'a>, addres
     if cx.inventory.is_overlay(&endpoint.network_id) { None } else { Some(endpoint) }
 }
 
+/// Returns the instruction that lets a host reach its own containers on `network`.
+pub(crate) fn enable_host_access(cx: &RequestContext<'_>, network: &NetworkView) -> String {
+    if network.driver == DriverKind::Ipvlan {
+        return "Use a macvlan network with host_access=true".into();
+    }
+    cx.set_option(&network.name, "host_access", "true")
+}
+
+/// Completes the `advice` to use the LAN address of `endpoint`, if `client` cannot reach that address yet. Without host
+/// access, neither the endpoint's own host nor the containers whose packets that host forwards can.
+pub(crate) fn advise(cx: &RequestContext<'_>, client: &PathEnd<'_>, endpoint: &EndpointView, advice: String) -> String {
+    let is_on_same_host = client.site.as_ref().is_some_and(|site| site.host == endpoint.host);
+    let is_on_lan = cx.is_from_lan || client.endpoints.iter().any(|own| !cx.inventory.is_overlay(&own.network_id));
+    match cx.inventory.network(&endpoint.network_id) {
+        Some(network) if is_on_same_host && !is_on_lan && !network.settings.host_access => {
+            format!("{advice}. From {}, that needs host access. {}", client.name, enable_host_access(cx, network))
+        }
+        _ => advice,
+    }
+}
+
 /// Returns whether `address` is that of the simulated client, for which nothing else answers.
 pub(crate) fn is_simulated(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.segments()[4..] == CLIENT_ID.segments()[4..])

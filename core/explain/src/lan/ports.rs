@@ -141,8 +141,8 @@ pub(crate) fn missing_sidecar(cx: &RequestContext<'_>, end: &PathEnd<'_>, closed
     candidates.find_map(|found| found.obstacle(cx))
 }
 
-/// Returns the name and URL of a container among `all` that has `port` on the LAN, if a URL asks the host for it.
-pub(crate) fn moved_to_lan(cx: &RequestContext<'_>, all: &[Found], port: u16) -> Option<(String, Url)> {
+/// Returns the endpoint and URL of a container among `all` that has `port` on the LAN, if a URL asks the host for it.
+pub(crate) fn moved_to_lan<'a>(cx: &RequestContext<'a>, all: &[Found], port: u16) -> Option<(&'a EndpointView, Url)> {
     let url = cx.url.as_ref()?;
     let endpoint = super::endpoints(cx).find(|endpoint| {
         let is_listed = all.iter().any(|found| found.container.name == endpoint.name);
@@ -150,5 +150,5 @@ pub(crate) fn moved_to_lan(cx: &RequestContext<'_>, all: &[Found], port: u16) ->
         endpoint.host == cx.inventory.this && endpoint.owner.is_some() && (is_listed || is_mapped)
     })?;
     let host = super::names::host_of(endpoint)?;
-    Some((endpoint.name.clone(), Url { host, ..url.clone() }))
+    Some((endpoint, Url { host, ..url.clone() }))
 }

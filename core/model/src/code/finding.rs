@@ -339,7 +339,7 @@ finding_codes! {
             "An overlay has too many multicast groups or membership reports, so every host gets all of its multicast.",
             "Find the container that joins so many groups, for example with `trunkline capture` and the filter `igmp`.";
         MtuMismatch = "mtu_mismatch",
-            "An overlay's packets are larger than another host's underlay MTU.",
+            "An overlay's packets are larger than a host's underlay MTU.",
             "Raise the MTU on that host, or lower the overlay's with `trunkline network update -o mtu=BYTES`.";
         OverlayNotEncrypted = "overlay_not_encrypted",
             "The cluster encrypts new overlays, but this one is older, or a hostile host created it.",

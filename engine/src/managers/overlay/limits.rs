@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::view::Finding;
-use model::{Driver, FindingCode, HostId, Network, Subject, Subnet};
+use model::{Driver, FindingCode, Host, HostId, Network, Subject, Subnet};
 
 use crate::Error;
 use crate::context::Context;
@@ -16,7 +16,7 @@ fn is_mtu_usable(network: &Network, mtu: u32) -> bool {
     mtu >= 1280 || !network.subnets.iter().any(Subnet::is_ipv6)
 }
 
-/// Returns a warning for each host whose registered underlay MTU is too small for `network`.
+/// Returns a warning for each host, including this one, whose registered underlay MTU is too small for `network`.
 ///
 /// This does not detect a smaller MTU on the path between hosts; `check --peers` does.
 pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &Network) -> Vec<String> {
@@ -26,30 +26,47 @@ pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &N
     let Some(local) = registry.hosts.get(local_host) else { return Vec::new() };
 
     let overhead = plan::overlay::network_overhead(network, local.host.vtep.is_ipv6());
-    let sent = network.settings.mtu.map_or(local.host.underlay_mtu, |mtu| mtu + overhead);
-    let too_small: Vec<_> = registry
-        .hosts
-        .values()
-        .map(|state| &state.host)
-        .filter(|host| host.id != *local_host && host.underlay_mtu < sent)
-        .collect();
-    let Some(min_mtu) = too_small.iter().map(|host| host.underlay_mtu).min() else { return Vec::new() };
+    // Without the option, each host fills its own underlay, so this host can also be too small for what it receives.
+    let sent_by = |host: &Host| network.settings.mtu.map_or(host.underlay_mtu, |mtu| mtu + overhead);
+    let sent = sent_by(&local.host);
+
+    let mut too_small = Vec::new();
+    let mut received = 0;
+    for host in registry.hosts.values().map(|state| &state.host).filter(|host| host.id != *local_host) {
+        if host.underlay_mtu < sent {
+            too_small.push((host, sent));
+        }
+        if sent_by(host) > local.host.underlay_mtu && is_on_overlay(registry, &host.id, network) {
+            received = received.max(sent_by(host));
+        }
+    }
+    if received > 0 {
+        too_small.push((&local.host, received));
+    }
+
+    let Some(min_mtu) = too_small.iter().map(|(host, _)| host.underlay_mtu).min() else { return Vec::new() };
     let fits = min_mtu.saturating_sub(overhead);
 
     let mut warnings = Vec::new();
-    for host in too_small {
+    for (host, needed) in too_small {
         let name = &host.name;
-        let remote_mtu = host.underlay_mtu;
+        let underlay_mtu = host.underlay_mtu;
         let hint = if is_mtu_usable(network, fits) {
             format!("run `trunkline network update -o mtu={fits} {}`, or raise the MTU on {name}", network.name)
         } else {
             format!("raise the MTU on {name}, or recreate the overlay without IPv6 and with an MTU of {fits}")
         };
         warnings.push(format!(
-            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: {hint}"
+            "host {name} has an underlay MTU of {underlay_mtu}, but this overlay needs {needed}; hint: {hint}"
         ));
     }
     warnings
+}
+
+/// Returns whether another `host` has containers or an address of its own on `network`.
+fn is_on_overlay(registry: &Registry, host: &HostId, network: &Network) -> bool {
+    registry.remote.networks_of(host).any(|id| *id == network.id)
+        || registry.overlay_hosts.on(&network.id).any(|(id, _)| id == host)
 }
 
 /// Locks the registry and returns the [`mtu_warnings`] of `network`.

@@ -10,6 +10,7 @@ use testkit::{TestDaemon, until};
 use super::{attach, reach};
 use crate::fixtures::advice::{self, Suggestion};
 use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::host;
 use crate::fixtures::managed::{self, roles};
 
 const THREE_VOTERS: [&str; 3] = ["h0=voter", "h1=voter", "h2=voter"];
@@ -114,7 +115,14 @@ fn cluster_moves_to_a_new_subnet_and_then_one_voter_moves() {
 
     let mut hint = String::new();
     for host in 0..4 {
-        hint = await_hint(&cluster, host, "host_address_changed", "recover` once on h0 (or, if h0 is gone");
+        hint = await_hint(&cluster, host, "host_address_changed", "recover` once on h0 (or, if h0");
+        assert_eq!(hint.contains("h0 is gone"), host != 0, "{hint}");
+        let status = cluster.cli(host, "cluster status");
+        let status = host::unwrapped(&format!("{}{}", status.stdout, status.stderr));
+        assert_eq!(status.matches("cluster recover").count(), 1, "{status}");
+        let summary = cluster.json(host, "cluster status")["summary"].to_string();
+        let lost = summary.split_once("Bring back").map_or("", |(_, hosts)| hosts);
+        assert!(!lost.contains(&format!("h{host}")), "{summary}");
         let found = advice::findings(&cluster.daemons[host]);
         assert_eq!(found.len(), 1, "{found:?}");
     }

@@ -47,7 +47,9 @@ fn networks_and_containers_survive_init_join_and_leave() {
     attach(&cluster, 1);
 
     // The only voter hands the store over to the learner.
-    cluster.ok(0, "cluster leave");
+    let left = cluster.cli(0, "cluster leave");
+    assert!(left.success(), "{left}");
+    assert!(left.stderr.contains("overlays no longer reach"), "{left}");
     assert_eq!((mode(&cluster, 0), roles(&cluster, 1)), ("standalone".into(), vec!["h1=voter".to_owned()]));
     assert!(etcd_pid(&cluster.daemons[0]).is_none());
     assert!(!cluster.daemons[0].state_dir().join("cluster").exists());

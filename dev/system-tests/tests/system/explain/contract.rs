@@ -5,11 +5,12 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
-use testkit::until;
+use testkit::{Host, TestDaemon, until};
 
 use super::lab::Lab;
 use super::table::steps;
 use super::traffic::flows;
+use crate::fixtures::host;
 use crate::fixtures::testbed::Runtime;
 
 /// Prints a namespace's configuration, without counters, timers, set elements and learned entries.
@@ -144,4 +145,17 @@ fn overlay_is_blamed_only_if_it_hides_a_machine() {
             assert_eq!(report["cause"], cause, "{report:#}");
         }
     });
+}
+
+#[test]
+fn option_that_the_network_rejects_is_explained_without_a_second_hint() {
+    let host = Host::new("host").unwrap();
+    let daemon = TestDaemon::start(&host).unwrap();
+    daemon.ok("network create -d overlay --internal --subnet 10.9.0.0/24 -o peers=lazy net".split(' ')).unwrap();
+    daemon.ok("run -d --name web --net net sleep 1000".split(' ')).unwrap();
+
+    let explained = daemon.cli(["explain", "web", "239.1.1.1:5000/udp"]).unwrap();
+    let text = host::unwrapped(&explained.stdout);
+    assert!(text.contains("multicast=true would help"), "{explained}");
+    assert!(text.contains("depend on. Remove option peers"), "{explained}");
 }

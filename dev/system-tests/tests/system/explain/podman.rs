@@ -211,6 +211,12 @@ fn port_that_podman_only_reserves_leads_to_the_address_of_the_container() {
     assert!(explained.starts_with("Unreachable"), "{explained}");
     assert!(explained.contains("192.168.1.230:8080"), "{explained}");
     server.await_output("explain http://films.local:8080", "Reachable");
+
+    // The host cannot use that address without host access.
+    server.shell(explained.split_once("Run: ").unwrap().1);
+    server.await_output("explain host 192.168.1.230:8080", "Reachable");
+    let explained = server.output("explain host host:8080");
+    assert!(!explained.contains("host access"), "{explained}");
 }
 
 #[test]
