@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::Engine;
-use model::FindingCode::{
-    CertificateInvalid, HostAddressChanged, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown,
-};
+use model::FindingCode::{CertificateInvalid, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
 use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
 use model::view::{Finding, HostView, StoreState};
 
@@ -89,6 +87,8 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         }
     }
 
+    let reported = health.iter().filter(|health| health.reported.is_some());
+    let faults: Vec<Finding> = reported.filter_map(|health| health.finding.clone()).collect();
     let invalid_certificate = expiry::of_this_host(&state);
     let (tolerated, summary) = if state.host.revoked {
         (0, "This host was removed from the cluster. Run `trunkline cluster leave` to use it on its own.".into())
@@ -97,16 +97,16 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
     } else if invalid_certificate.is_some() {
         (0, format!("This host's certificate is not valid at its current time. {TRAFFIC}."))
     } else {
-        let mut findings = health.iter().filter(|it| it.reported.is_some()).filter_map(|it| it.finding.as_ref());
-        let warning_names_place = findings.any(|it| matches!(it.code, HostAddressChanged | StoreMemberDamaged));
+        let mut hints = faults.iter().filter_map(|finding| finding.hint.as_ref());
+        let place = redundancy::recovery_place(&state);
+        let warning_names_place = place.is_some_and(|place| hints.any(|hint| hint.contains(&format!(" on {place}"))));
         tolerance(&hosts, quorum, warning_names_place)
     };
 
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
     let mut warnings = warnings(&state, engine, expiry);
     warnings.extend(invalid_certificate.as_ref().map(finding_warning));
-    let faults = health.iter().filter(|health| health.reported.is_some()).filter_map(|health| health.finding.clone());
-    warnings.extend(faults.chain(redundancy::warning(node)).map(|finding| finding_warning(&finding)));
+    warnings.extend(faults.into_iter().chain(redundancy::warning(node)).map(|finding| finding_warning(&finding)));
     if quorum {
         let orphans = views.iter().filter(|view| !state.hosts().any(|host| host.id == view.id));
         warnings.extend(orphans.map(orphan_warning));

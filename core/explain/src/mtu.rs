@@ -226,10 +226,12 @@ fn too_large(cx: &RequestContext<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32)
     let is_overlay = trail.iter().any(|hop| matches!(hop.at.site.space, Space::Overlay(_)));
     let network =
         trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| cx.place_of(hop.at).network);
-    // A tunnel's padding can let slightly larger packets pass than the overlay's MTU may be set to.
+    // A tunnel's padding can let slightly larger packets pass than the overlay's MTU may be set to. The network's
+    // warning then has the value that works. Otherwise, that warning may be about a host that is not on this path.
     let view = cx.inventory.networks.iter().find(|view| Some(&view.name) == network.as_ref());
-    if let Some(warning) = view.and_then(|view| view.warnings.first())
-        && let (problem, Some(hint)) = model::split_hint(warning)
+    if let Some(view) = view
+        && let Some((problem, Some(hint))) = view.warnings.first().map(|warning| model::split_hint(warning))
+        && cx.observer.try_option(&view.name, "mtu", &largest.to_string()).is_err()
     {
         return fail(Place::default()).note(step::sentence(problem)).with_fix(step::sentence(&hint));
     }

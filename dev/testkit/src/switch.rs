@@ -120,6 +120,12 @@ impl Switch {
         Capture::start("the switch", &self.bridge.namespace, &port.link, index(&self.bridge.netlink, &port.link)?)
     }
 
+    /// Sets the MTU of a port in bytes. The switch then drops larger frames without telling their sender.
+    pub fn set_port_mtu(&self, port: &SwitchPort, mtu: u32) -> Result<(), Error> {
+        let op = || format!("set the MTU of switch port {}", port.link);
+        self.bridge.netlink.request(op, links::set_mtu(index(&self.bridge.netlink, &port.link)?, mtu), 0)
+    }
+
     /// Brings a port up or down, which simulates connecting or unplugging its cable.
     pub fn set_port_state(&self, port: &SwitchPort, up: bool) -> Result<(), Error> {
         let op = || format!("set switch port {} {}", port.link, if up { "up" } else { "down" });

@@ -9,6 +9,7 @@ mod containers;
 mod contract;
 mod faults;
 mod lab;
+mod mtu;
 mod partial_service;
 mod podman;
 mod service;
