@@ -27,7 +27,13 @@ pub(super) fn render(diagram: &str, transcript: &[String], chapters: usize) -> S
 
     let mut rows = String::new();
     let mut y = PADDING / 2;
+    let mut command_start = None;
     for line in lines {
+        // The virtual machine reports the lines of a long command separately.
+        let first_line = command_start.unwrap_or(line);
+        command_start = line.ends_with('\\').then_some(first_line);
+        let attributes = style(first_line);
+
         if line.is_empty() {
             y += LINE_HEIGHT / 2;
         }
@@ -36,7 +42,7 @@ pub(super) fn render(diagram: &str, transcript: &[String], chapters: usize) -> S
         for row in characters.split(|character| *character == '\n').flat_map(|part| part.chunks(COLUMNS)) {
             y += LINE_HEIGHT;
             let text = String::from_iter(row).replace('&', "&amp;").replace('<', "&lt;");
-            rows += &format!("<text x='{PADDING}' y='{y}' {} xml:space='preserve'>{text}</text>\n", style(line));
+            rows += &format!("<text x='{PADDING}' y='{y}' {attributes} xml:space='preserve'>{text}</text>\n");
         }
     }
 

@@ -5,6 +5,10 @@ use testkit::{Error, Host, Port, Switch, SwitchPort};
 use crate::player::Player;
 use crate::runtime::Runtime;
 
+/// Where the container host keeps this machine's /usr. A Docker that the user has selected brings its own /usr, which
+/// lacks the network tools.
+pub(super) const ORIGINAL_USR: &str = "/run/original-usr";
+
 pub(super) const TOPOLOGY: &str = "
 Each device is a private network namespace:
 
@@ -52,6 +56,7 @@ impl Fixture {
         host.plug(&switch, "eth1", &Port::Access(32))?;
         host.add_address("eth0", "192.168.1.250/24")?;
         host.add_route("0.0.0.0/0", "192.168.1.1")?;
+        host.run("mount", ["--rbind", "-o", "X-mount.mkdir", "/usr", ORIGINAL_USR])?;
 
         router.plug(&switch, "eth0", &Port::trunk([32, 40]).native(1))?;
         router.add_address("eth0", "192.168.1.1/24")?;
