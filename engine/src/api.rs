@@ -748,6 +748,11 @@ impl Engine {
         objects::list_networks(&self.cx, &self.managers)
     }
 
+    /// Lists all networks without reading the store. Those that this host does not watch have no endpoints.
+    pub fn cached_networks(&self) -> Vec<NetworkView> {
+        objects::list_cached_networks(&self.cx, &self.managers)
+    }
+
     /// Looks up a network by name, full ID or 12-digit short ID.
     ///
     /// # Errors

@@ -49,6 +49,12 @@ pub(crate) fn list_networks(cx: &Context, managers: &Managers) -> Vec<NetworkVie
     registry.networks.ready_by_name().map(|n| full_network_view(cx, managers, &registry, n, &unwatched)).collect()
 }
 
+/// Lists all networks, sorted by name, from the registry alone.
+pub(crate) fn list_cached_networks(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
+    let registry = cx.registry.lock();
+    registry.networks.ready_by_name().map(|network| network_view(cx, managers, &registry, network)).collect()
+}
+
 /// Lists all networks, sorted by name, without the endpoints of other hosts.
 pub(crate) fn list_networks_with_local_endpoints(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
     refresh_link_names(cx);

@@ -9,7 +9,7 @@ use model::EndpointId;
 use model::view::{HostView, StoreState};
 use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
-use topology::{Inventory, Report, ServiceState};
+use topology::{Endpoint, Inventory, Report, ServiceState};
 
 use crate::http::document::Document;
 use crate::http::memo::Memo;
@@ -25,7 +25,14 @@ pub(crate) struct TopologyCache {
     pub(crate) viewer: Memo<Document>,
     /// The inputs of the viewers' latest document, to skip rebuilding it if nothing has changed.
     pub(crate) previous: Mutex<Option<(Replies, Document)>>,
+    pub(crate) last_known: LastKnown,
+    /// Separate, so that a redacted topology never takes anything from another one.
+    pub(crate) last_known_public: LastKnown,
 }
+
+/// The endpoints of the latest topology.
+#[derive(Debug, Default)]
+pub(crate) struct LastKnown(pub(crate) Mutex<Vec<Endpoint>>);
 
 /// The listening TCP sockets of each endpoint's container.
 pub(crate) type Listeners = BTreeMap<EndpointId, Vec<SocketAddr>>;

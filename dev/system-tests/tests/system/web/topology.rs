@@ -1,7 +1,7 @@
 //! `GET /v1/topology` on a cluster, while hosts and the store fail.
 
 use serde_json::{Value, json};
-use testkit::{TestDaemon, until};
+use testkit::{StoreServer, TestDaemon, until};
 
 use super::{bearer, request};
 use crate::fixtures::cluster::{Cluster, Underlay};
@@ -76,4 +76,34 @@ fn topology_follows_the_cluster_and_is_partial_without_a_host() {
             && topology["store"]["findings"][0]["code"] == "store_unreachable"
             && column(&topology["endpoints"], "name") == json!(["c0", "c1", "db"])
     });
+}
+
+#[test]
+fn silent_host_keeps_its_containers_while_the_store_is_slow_or_down() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::with_net(&underlay, &etcd);
+    let token = bearer(&cluster.ok(0, "web token"));
+    let poll = |flags: &[&str]| request(&cluster.daemons[0], "public.sock", "/v1/topology", flags).json();
+    let names = |topology: &Value| column(&topology["endpoints"], "name");
+    let all = json!(["c0", "c1", "db"]);
+
+    // h0 does not watch this network, so only h1 and the store know its containers.
+    cluster.ok(1, "network create --subnet 10.1.0.0/24 -o parent=eth0 lan");
+    cluster.ok(1, "run -d --name db --net lan sleep 3600");
+    until!(names(&poll(&["-H", &token])) == all && names(&poll(&[])) == all);
+
+    etcd.members[0].pause().unwrap();
+    underlay.connect(1, false);
+    until!({
+        let topology = poll(&["-H", &token]);
+        assert_eq!(names(&topology), all, "{topology}");
+        topology["partial"] == true && topology["store"]["state"]["state"] == "unreachable"
+    });
+    assert_eq!(names(&poll(&[])), all);
+
+    underlay.connect(1, true);
+    etcd.members[0].resume().unwrap();
+    until!(cluster.cli(1, "rm -f db").success());
+    until!(names(&poll(&["-H", &token])) == json!(["c0", "c1"]) && names(&poll(&[])) == json!(["c0", "c1"]));
 }

@@ -15,6 +15,7 @@ mod interfaces;
 mod replies;
 mod report;
 mod services;
+mod stored;
 
 use std::time::Duration;
 
@@ -70,17 +71,24 @@ fn redacted(app: &App) -> Topology {
     let services = services::list(app, &networks).redact();
     let mut stored = this.map(|host| Inventory::new(&host.id, &networks.redact())).unwrap_or_default();
     services::mark_stopped(app, &mut stored);
+    if let Some(this) = this
+        && !stored::is_readable(app)
+    {
+        app.topology.last_known_public.complete(&mut stored, &this.id);
+    }
 
     let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
     let report = Report { inventory: stored.clone(), services, ..Report::of_findings(findings) };
     let replies = hosts.iter().map(|host| (host, if host.this { Reply::Report(&report) } else { Reply::NotQueried }));
 
-    Topology::assemble(&Sources {
+    let topology = Topology::assemble(&Sources {
         clustered: app.is_clustered(),
         redacted: true,
         store_name: redact::store_type(app.engine.local_view().store_name()),
         store_state: app.engine.store_state().redact(),
         hosts: replies.collect(),
         stored: &stored,
-    })
+    });
+    app.topology.last_known_public.remember(&topology);
+    topology
 }

@@ -1,15 +1,14 @@
 //! Collects the reports of all hosts in bounded time.
 
-use std::sync::{Arc, mpsc};
-use std::thread;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::HostId;
 use model::view::{HostState, HostView};
 use topology::{Inventory, Reply, Sources, Topology};
 
-use super::report;
 use super::report::ReportQuery;
+use super::{report, stored};
 use crate::app::topology_cache::{Outcome, Replies};
 use crate::app::{App, remote};
 
@@ -19,13 +18,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time that a host without a store lease has to respond. It is probably down, but may have lost only the store.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Time to wait for the store's endpoints. A store that has just failed blocks reads until the engine notices.
-const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-
 impl Replies {
     /// Requests a new report from every host.
     pub(super) fn fresh(app: &App) -> Self {
-        Self::collect(app, &ReportQuery::default(), &[], |this| Arc::new(read_store(app, this)))
+        Self::collect(app, &ReportQuery::default(), &[], |this| Arc::new(stored::read(app, this)))
     }
 
     /// Requests the cached reports. Hosts do not resend those in `previous`.
@@ -36,7 +32,7 @@ impl Replies {
 
         Self::collect(app, &ReportQuery { cached: true, known }, previous, |this| {
             app.topology.stored.get(report::event_count(&app.engine), || {
-                let stored = read_store(app, this);
+                let stored = stored::read(app, this);
                 let lifetime = report::inventory_lifetime(stored.endpoints.len());
                 (Arc::new(stored), lifetime)
             })
@@ -81,14 +77,16 @@ impl Replies {
             Err(_) if host.status == HostState::Stopped => (host, Reply::NotQueried),
             Err(reason) => (host, Reply::Failed(reason)),
         });
-        Topology::assemble(&Sources {
+        let topology = Topology::assemble(&Sources {
             clustered: app.is_clustered(),
             redacted: false,
             store_name: app.engine.local_view().store_name().to_owned(),
             store_state: self.store_state.clone(),
             hosts: hosts.collect(),
             stored: &self.stored,
-        })
+        });
+        app.topology.last_known.remember(&topology);
+        topology
     }
 }
 
@@ -97,13 +95,4 @@ fn previous_outcome(previous: &[(HostView, Outcome)], id: &HostId) -> Outcome {
         Some((_, outcome)) => outcome.clone(),
         None => Err("the host sent no report".to_owned()),
     }
-}
-
-/// Lists the networks with the endpoints of all hosts. Returns an empty inventory if the store is too slow.
-fn read_store(app: &App, this: &HostId) -> Inventory {
-    let engine = Arc::clone(&app.engine);
-    let (sender, receiver) = mpsc::channel();
-    // If the thread cannot start, the sender is dropped and the wait ends immediately.
-    let _ = thread::Builder::new().name("topology".into()).spawn(move || sender.send(engine.networks()));
-    Inventory::new(this, &receiver.recv_timeout(STORE_TIMEOUT).unwrap_or_default())
 }
