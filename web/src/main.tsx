@@ -1,4 +1,5 @@
 import { createRoot } from "react-dom/client";
+import { followOtherTabs } from "./api/token";
 import { App } from "./shell/App";
 import { ErrorBoundary } from "./shell/Screens";
 import { startDisplay } from "./state/display";
@@ -7,6 +8,7 @@ import { startRouting } from "./state/route";
 
 startDisplay();
 startRouting(refresh);
+followOtherTabs(refresh);
 startPolling();
 
 const root = document.getElementById("root");

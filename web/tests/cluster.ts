@@ -1,21 +1,14 @@
 /**
  * Checks the page against real daemons. `dev/system-tests/tests/system/web/page.rs` builds the cluster and starts this
- * script with the page's URL. The script prints each change that it needs, and reads a line once it has been made.
+ * script with the page's URL.
  */
 
 import assert from "node:assert/strict";
-import { createInterface } from "node:readline";
 import { gone, launch, open, partsOf, shown, until } from "./support/browser";
+import { closeRequests, request } from "./support/fixture";
 import { step } from "./support/steps";
 
 const [address = "", token = ""] = process.argv[3]?.split("#token=") ?? [];
-const input = createInterface({ input: process.stdin });
-const replies = input[Symbol.asyncIterator]();
-
-async function request(change: string) {
-  console.log(change);
-  assert(!(await replies.next()).done, `the fixture failed to ${change}`);
-}
 
 const browser = await launch();
 const session = await open(browser, address);
@@ -25,6 +18,7 @@ const { panel, map, notices, stop, title, section, search, explain } = partsOf(p
 await step(session, "without a token, the view is limited", async () => {
   await shown(stop("Container c0 on net"));
   await shown(notices.getByText("Limited view"));
+  for (const label of ["Host h1, Unknown", "Container c1 on net, Unknown"]) await shown(stop(label));
   await notices.getByRole("button", { name: "Unlock" }).click();
   await page.getByLabel("Token", { exact: true }).fill(token);
   await page.keyboard.press("Enter");
@@ -127,4 +121,4 @@ await step(session, "the page survives a daemon restart", async () => {
 });
 
 await browser.close();
-input.close();
+closeRequests();

@@ -15,9 +15,10 @@ import { type Cluster, findItem, joinTopology } from "../src/model/cluster";
 import { PHRASES } from "../src/model/events";
 import { bitRate, count } from "../src/model/format";
 import { groupNetworks, neighborsOf } from "../src/model/groups";
+import { healthLabel } from "../src/model/health";
 import { search } from "../src/model/search";
 import { TrafficHistory } from "../src/model/traffic";
-import { attach, generateReport, generateTopology } from "./support/generator";
+import { attach, generateReport, generateServer, generateTopology } from "./support/generator";
 
 const layoutOf = (cluster: Cluster, minRowHeights: number[] = [], singleColumn = false) =>
   computeLayout(cluster, { singleColumn, isFolded: () => false, pinned: new Set(), minRowHeights });
@@ -62,6 +63,64 @@ test("search ranks exact matches first, and understands addresses", () => {
   assert.deepEqual(names("10.10.0.2/32"), [name]);
   assert.deepEqual(names(data.mac!.replaceAll(":", "-").toUpperCase()), [name]);
   assert.deepEqual(names("nothing"), []);
+});
+
+test("search accepts what the page and `endpoint ls` print", () => {
+  const topology = generateTopology(2, 0);
+  const [host, app] = [topology.hosts[1]!, topology.networks[0]!];
+  for (let index = 0; index < 40; index++) attach(topology, `api-${index}`, host, app);
+  const redis = Object.assign(topology.endpoints[2]!, { name: "redis", aliases: ["cache", "kv"] });
+  Object.assign(redis, { mdns_names: ["redis.local"], urls: ["http://redis.local:8080"] });
+  redis.published = [{ host: 8080, endpoint: 80, count: 1, protocol: "tcp" }];
+  const items = [...joinTopology(topology).byId.values()];
+  const names = (query: string) => search(items, query).map((item) => item.name);
+  const cells = ["redis (cache,kv)", "app", redis.addresses, redis.mac, "host2", "eth0", "/run/netns/1", "ready"];
+  for (const query of [
+    "10.10.0.4/16",
+    "fd00:10::4/64",
+    "10.10.0.4/16,fd00:10::4/64",
+    "redis (cache,kv)",
+    [redis.id.slice(0, 12), ...cells].join("   "),
+    "redis.app",
+    "cache.app.internal",
+    "redis · app · host2",
+    "redis.app:6379",
+    "http://redis.local:8080/login",
+    "8080:80/tcp",
+  ]) {
+    assert.deepEqual(names(query), ["redis"], query);
+  }
+  assert.deepEqual([names("10.10.0.0/16")[0], names("10.10.0.0/16").length], ["app", 41]);
+  assert.deepEqual(names("[fd00:10::4]:53/udp"), ["redis", "app"]);
+  assert.deepEqual(names("10.10.0.200/16"), []);
+});
+
+test("only what a host has reported is healthy", () => {
+  const topology = generateTopology(2, 0);
+  const [near, far] = topology.hosts.map((host, index) => attach(topology, `c${index}`, host, topology.networks[0]!));
+  attach(topology, "c2", topology.hosts[0]!, topology.networks[1]!);
+  const labels = () => [...joinTopology(topology).byId.values()].map((item) => `${item.name} ${healthLabel(item)}`);
+  const unusual = () => labels().filter((label) => !label.endsWith(" OK"));
+  assert.deepEqual(unusual(), []);
+  topology.redacted = true;
+  assert.deepEqual(unusual(), ["host2 Unknown", "app Unknown", "c1 Unknown"]);
+  topology.redacted = false;
+  near!.not_ready = far!.not_ready = true;
+  topology.hosts[1]!.unavailable = "timed out";
+  assert.deepEqual(unusual(), ["host2 Not responding", "c0 Not ready", "c1 Unknown"]);
+  // This host has lost the store, but it has responded.
+  Object.assign(topology.hosts[1]!, { state: "unknown", unavailable: null });
+  assert.deepEqual(unusual(), ["host2 Degraded", "c0 Not ready", "c1 Not ready"]);
+});
+
+test("a container has the state of its service", () => {
+  const topology = generateServer(2);
+  const states = { not_ready: "Not ready", unnamed: "No name", unknown: "Unknown", problem: "Problem" };
+  for (const [state, label] of Object.entries(states)) {
+    Object.assign(topology.services[0]!, { state });
+    const item = joinTopology(topology).endpoints[0]!;
+    assert.deepEqual([healthLabel(item), item.health === "ok"], [label, false]);
+  }
 });
 
 test("objects with the same name get different links", () => {

@@ -1,8 +1,8 @@
-/** Sends requests to the web server, and keeps the access token. */
+/** Sends requests to the web server. */
 
 import type { ExplainRequest, Report } from "./explain";
+import { getToken } from "./token";
 
-const TOKEN_KEY = "trunkline.token";
 const POLL_TIMEOUT_MS = 15_000;
 const EXPLAIN_TIMEOUT_MS = 90_000;
 
@@ -20,19 +20,6 @@ export class ApiError extends Error {
     return error instanceof ApiError ? error : new ApiError(0, "the web server did not respond");
   }
 }
-
-/** Returns the token. Local storage keeps it for a bookmark, and limits it to this port, unlike a cookie. */
-export const getToken = () => localStorage.getItem(TOKEN_KEY);
-
-/** Stores the token in `text`, which is a token or a link that contains one. Returns false if it is malformed. */
-export function setToken(text: string): boolean {
-  const token = text.trim().replace(/^.*#token=/, "");
-  const isValid = /^[\w-]+$/.test(token);
-  if (isValid) localStorage.setItem(TOKEN_KEY, token);
-  return isValid;
-}
-
-export const clearToken = () => localStorage.removeItem(TOKEN_KEY);
 
 async function send(path: string, timeoutMs: number, init: RequestInit): Promise<Response> {
   const headers = new Headers(init.headers);

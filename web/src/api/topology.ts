@@ -130,6 +130,8 @@ export interface Endpoint {
   urls: string[];
   /** Whether it is the address of an exposed service whose container has stopped or been removed. */
   stopped: boolean;
+  /** Whether the container is starting or unhealthy. */
+  not_ready: boolean;
   network: string;
   host: string;
   runtime: "docker" | "podman" | "cni" | null;

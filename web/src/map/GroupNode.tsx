@@ -2,7 +2,7 @@
 
 import type { Node, NodeProps } from "@xyflow/react";
 import { EthernetPort, Globe, Router, Unplug, Waypoints } from "lucide-react";
-import { type NetworkItem, networkSummary } from "../model/cluster";
+import { type NetworkItem, countContainers, networkSummary } from "../model/cluster";
 import { plural } from "../model/format";
 import { HealthIcon } from "../ui/Health";
 import { ItemIcon } from "../ui/Item";
@@ -55,7 +55,7 @@ function NetworkCell({ network, isSelected }: { network: NetworkItem; isSelected
         {!isDistant && <Sparkline series={network.id} />}
       </div>
       <div className="network-body">
-        {isDistant && plural(network.endpoints.length, "container")}
+        {isDistant && plural(countContainers(network.endpoints), "container")}
         {!isDistant && subnet && <PoolUsage network={network} subnet={subnet} others={otherSubnets.length} />}
         {!isDistant && !subnet && <span className="muted">{network.data.dhcp ? "No lease yet" : "No subnet"}</span>}
       </div>

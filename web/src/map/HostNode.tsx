@@ -11,9 +11,10 @@ import {
   TriangleAlert,
   Waypoints,
 } from "lucide-react";
-import { type EndpointItem, type HostItem, carrierLabel, healthLabel, isSilent } from "../model/cluster";
+import { type EndpointItem, type HostItem, carrierLabel, countContainers } from "../model/cluster";
 import { policySummary } from "../model/features";
 import { count, plural } from "../model/format";
+import { healthLabel, isSilent } from "../model/health";
 import { seriesKey } from "../model/traffic";
 import { select } from "../state/route";
 import { HealthDot, PolicyIcon, linkState } from "../ui/Health";
@@ -75,7 +76,9 @@ export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: Host
           {sections.map((section) => (
             <SegmentRows key={section.segment.network.id} section={section} folded={folded} marked={marked} />
           ))}
-          {sections.length === 0 && <div className="segment-heading muted">No containers</div>}
+          {sections.length === 0 && (
+            <div className="segment-heading muted">{isSilent(host.data) ? "No known containers" : "No containers"}</div>
+          )}
         </>
       )}
     </div>
@@ -93,7 +96,7 @@ function SegmentRows({ section, folded, marked }: { section: Section; folded: bo
     <div className={classes("segment", networkColor(network), shown.length > 0 && "open")}>
       <div className="segment-heading">
         <span className="segment-name">{network.name}</span>
-        {folded && <span className="segment-count">{count(endpoints.length)}</span>}
+        {folded && <span className="segment-count">{count(countContainers(endpoints))}</span>}
         {folded && policies && (
           <span className="shield" title={policies}>
             <ShieldCheck />

@@ -1,6 +1,7 @@
 import type { CSSProperties, ReactNode } from "react";
-import { type Item, healthLabel } from "../model/cluster";
+import type { Item } from "../model/cluster";
 import { policyLabel } from "../model/features";
+import { healthLabel } from "../model/health";
 import { select } from "../state/route";
 
 interface Props {

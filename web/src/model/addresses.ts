@@ -46,10 +46,10 @@ export function blockAround({ bits, value }: Address, length: number): Block {
 export const contains = (block: Block, address: Address) =>
   block.bits === address.bits && blockAround(address, block.length).value === block.value;
 
-/** An address that something uses. */
+/** An address that something uses. One that is only remembered for a removed container counts as free. */
 export interface Assignment {
   address: Address;
-  purpose: "endpoint" | "host" | "gateway" | "reserved";
+  purpose: "endpoint" | "host" | "gateway" | "reserved" | "remembered";
   label: string;
   item?: Item;
 }
@@ -88,11 +88,12 @@ export function assignments({ networks, hosts }: Neighbors, block: Block): Assig
       stopped: `Kept for ${name ?? "a stopped container"}`,
       finished: `Last used by ${name ?? "a finished job"}`,
       releasing: "Being released",
-      removed: `Remembered for ${name ?? "a removed container"}`,
+      removed: `Free, but remembered for ${name ?? "a removed container"}`,
       unknown: "Reserved",
     };
     const item = networks.flatMap(({ segments }) => segments).find((segment) => segment.host.id === host)?.host;
-    put(address, { purpose: purpose === "gateway" ? purpose : "reserved", label: labels[purpose], item });
+    const kind = purpose === "gateway" ? purpose : purpose === "removed" ? "remembered" : "reserved";
+    put(address, { purpose: kind, label: labels[purpose], item });
   }
   if (block.bits === 32 && block.length <= 30) {
     const last = formatAddress({ bits: 32, value: block.value + sizeOf(block) - 1n });
@@ -147,6 +148,20 @@ export function zoomToUsed(block: Block, used: Assignment[]): Block {
 
 /** Above this number of free addresses, as in most IPv6 subnets, the number is not worth showing. */
 const PLENTY = 2 ** 32;
+
+/**
+ * Counts the addresses in the pool that the allocator skips although they are not among `used`. The topology omits a
+ * standalone host's own address, for example, and it lists the addresses of stopped containers only with a token.
+ */
+export function countUnlisted(subnet: Subnet, block: Block, used: Assignment[]): number {
+  if (subnet.available > PLENTY) return 0;
+  const valueOf = (text: string) => parseAddress(text)?.value ?? 0n;
+  const ranges = subnet.ranges.reduce((sum, { first, last }) => sum + valueOf(last) - valueOf(first) + 1n, 0n);
+  const isPooled = poolOf(subnet);
+  const taken = used.filter(({ purpose, address: { value } }) => purpose !== "remembered" && isPooled(value, value));
+  const unused = Number(ranges || sizeOf(block)) - new Set(taken.map(({ address }) => address.value)).size;
+  return Math.max(0, unused - subnet.available);
+}
 
 /** Describes how full a subnet is, as `trunkline status` does. `share` is from 0 to 1, or null if it has no meaning. */
 export function poolUsage({ data, endpoints }: NetworkItem, subnet: Subnet): { text: string; share: number | null } {

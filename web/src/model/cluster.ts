@@ -2,9 +2,7 @@
 
 import type { Endpoint, Finding, Host, Network, Service, Topology } from "../api/topology";
 import { compareNames, withoutPrefixLength } from "./format";
-
-/** `unknown` means that the object's host did not respond. */
-export type Health = "ok" | "warning" | "down" | "unknown";
+import { type Health, endpointHealth, isLocked, isSilent, networkHealth } from "./health";
 
 interface Base {
   id: string;
@@ -71,23 +69,22 @@ export interface Cluster {
   warnings: Problem[];
 }
 
-/** Returns whether the host's own view is missing from the topology. */
-export const isSilent = (host: Host) => host.state !== "alive" || host.unavailable !== null;
-
-function hostItem(data: Host): HostItem {
+function hostItem(data: Host, topology: Topology): HostItem {
   const findings = [...data.findings, ...data.interfaces.flatMap((link) => link.findings)];
-  if (isSilent(data) && findings.length === 0) {
+  if ((isSilent(data) || data.state !== "alive") && findings.length === 0) {
     const problem = data.unavailable ?? "the host has stopped renewing its registration in the store";
     findings.push({ code: "", object: "host", name: data.name, problem, hint: null, reported_by: [] });
   }
-  const health = data.state === "failed" ? "down" : findings.length > 0 ? "warning" : "ok";
+  const withoutFindings = isLocked(data, topology) ? "unknown" : "ok";
+  const health = data.state === "failed" ? "down" : findings.length > 0 ? "warning" : withoutFindings;
   const { id, name } = data;
   return { kind: "host", id, name, slug: name, health, findings, data, segments: [], endpoints: [] };
 }
 
 function networkItem(data: Network, index: number): NetworkItem {
   const { id, name, findings } = data;
-  const health = findings.length > 0 ? "warning" : "ok";
+  // `joinTopology` decides this once it knows the network's hosts.
+  const health = "unknown";
   // A subinterface such as eth0.20 may not exist yet. If a host has it, `joinTopology` takes the ID from there.
   const vlan = Number(data.parent?.match(/\.(\d+)$/)?.[1]) || null;
   return { kind: "network", id, name, slug: name, health, findings, data, index, vlan, segments: [], endpoints: [] };
@@ -96,16 +93,16 @@ function networkItem(data: Network, index: number): NetworkItem {
 /** Returns the name in a service's URL, or else that of its container, as `trunkline status` does. */
 export const serviceTitle = ({ lan_name, name }: Service) => lan_name?.replace(/\.local$/, "") ?? name;
 
-/** Returns whether a service's runtime calls it faulty, or `check` warns about its URL. */
-export const isFailing = ({ state }: Service) => ["restarting", "unhealthy", "exited", "warning"].includes(state);
-
-const isResting = (service?: Service) => service?.state === "stopped" || service?.state === "paused";
-
-function endpointItem(data: Endpoint, host: HostItem, network: NetworkItem, service?: Service): EndpointItem {
+function endpointItem(
+  data: Endpoint,
+  host: HostItem,
+  network: NetworkItem,
+  topology: Topology,
+  service?: Service,
+): EndpointItem {
   const { id, findings } = data;
   const name = service ? serviceTitle(service) : data.name;
-  const isFaulty = findings.length > 0 || (service && isFailing(service));
-  const health = isFaulty ? "warning" : isSilent(host.data) || data.stopped || isResting(service) ? "unknown" : "ok";
+  const health = endpointHealth(data, host.data, topology, service);
   const addresses = data.addresses.map(withoutPrefixLength);
   const slug = `${data.name}.${network.name}`;
   return { kind: "endpoint", id, name, slug, health, findings, data, host, network, addresses, service };
@@ -139,7 +136,7 @@ function keepingOrder<T extends { id: string }>(list: T[], previous: Item[] = []
 
 /** Joins a topology. New hosts and networks follow those in `previous`, which thus keep their places and colors. */
 export function joinTopology(topology: Topology, previous?: Cluster | null): Cluster {
-  const hosts = keepingOrder(byName(topology.hosts), previous?.hosts).map(hostItem);
+  const hosts = keepingOrder(byName(topology.hosts), previous?.hosts).map((host) => hostItem(host, topology));
   const lansFirst = byName(topology.networks).sort((a, b) => +(a.driver === "overlay") - +(b.driver === "overlay"));
   const networks = keepingOrder(lansFirst, previous?.networks).map(networkItem);
   const byId = new Map<string, Item>([...hosts, ...networks].map((item) => [item.id, item]));
@@ -158,13 +155,16 @@ export function joinTopology(topology: Topology, previous?: Cluster | null): Clu
   for (const data of byName(topology.endpoints).sort((a, b) => position(a) - position(b))) {
     const [host, network] = [byId.get(data.host), byId.get(data.network)];
     if (host?.kind !== "host" || network?.kind !== "network") continue;
-    const item = endpointItem(data, host, network, topology.services[position(data)]);
+    const item = endpointItem(data, host, network, topology, topology.services[position(data)]);
     for (const list of [endpoints, host.endpoints, network.endpoints]) list.push(item);
     segmentOf(host, network).endpoints.push(item);
     byId.set(item.id, item);
   }
   for (const host of hosts) host.segments.sort((a, b) => a.network.index - b.network.index);
-  for (const network of networks) network.segments.sort((a, b) => compareNames(a.host.name, b.host.name));
+  for (const network of networks) {
+    network.segments.sort((a, b) => compareNames(a.host.name, b.host.name));
+    network.health = networkHealth(network, topology);
+  }
   [hosts, networks, endpoints].forEach(disambiguate);
   const problems = [
     ...topology.store.findings.map((finding) => ({ finding, item: null })),
@@ -195,17 +195,6 @@ export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): It
   const items: Item[] = cluster[`${kind}s`];
   const hasId = (item: Item) => slug.length >= 12 && item.id.startsWith(slug);
   return items.find((item) => item.slug === slug) ?? items.find(hasId);
-}
-
-/** Describes an object's health in a word or two. */
-export function healthLabel(item: Item): string {
-  if (item.kind === "host" && item.data.state === "stopped") return "Shut down";
-  if (item.kind === "host" && isSilent(item.data)) return item.data.state === "failed" ? "Down" : "Not responding";
-  if (item.kind === "endpoint" && item.service && (isFailing(item.service) || isResting(item.service))) {
-    return item.service.state.replace(/^./, (letter) => letter.toUpperCase());
-  }
-  if (item.kind === "endpoint" && item.data.stopped) return "Stopped";
-  return { ok: "OK", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
 }
 
 /** Describes how a segment leaves its host, such as `eth0 · VLAN 20` or `VXLAN 4097`. */

@@ -48,3 +48,10 @@ export function policyLabel(policy: Policy): string {
 /** Lists the addresses that a network reserves for `purpose`. */
 export const reservedFor = ({ subnets }: Network, purpose: Reserved["purpose"]) =>
   subnets.flatMap((subnet) => subnet.reserved).filter((reserved) => reserved.purpose === purpose);
+
+/** Formats published ports as in `8080:80/tcp`. */
+export function formatPorts({ address, host, endpoint, count, protocol }: Endpoint["published"][number]): string {
+  const range = (first: number) => (count > 1 ? `${first}-${first + count - 1}` : first);
+  const prefix = !address ? "" : address.includes(":") ? `[${address}]:` : `${address}:`;
+  return `${prefix}${range(host)}:${range(endpoint)}/${protocol}`;
+}

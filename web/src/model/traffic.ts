@@ -116,6 +116,12 @@ export class TrafficHistory {
     this.current.clear();
   }
 
+  /** Forgets the history too. */
+  clear() {
+    this.interrupt();
+    this.series.clear();
+  }
+
   rates(key: string): Rates | undefined {
     return this.current.get(key);
   }

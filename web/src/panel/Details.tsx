@@ -1,14 +1,15 @@
 /** The side panel for a selected host, network or endpoint. */
 
 import { Route } from "lucide-react";
-import type { Endpoint, Policy } from "../api/topology";
+import type { Policy } from "../api/topology";
 import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
-import { carrierLabel, healthLabel } from "../model/cluster";
-import { bandwidthLabel, isolationLabel, multicastLabel, reservedFor } from "../model/features";
+import { carrierLabel, countContainers } from "../model/cluster";
+import { bandwidthLabel, formatPorts, isolationLabel, multicastLabel, reservedFor } from "../model/features";
 import { dateTime, plural } from "../model/format";
+import { healthLabel, isLocked, isSilent } from "../model/health";
 import { seriesKey } from "../model/traffic";
 import { openExplain, useHref } from "../state/route";
-import { Copyable, usePaged } from "../ui/Controls";
+import { Copyable, UnlockLink, usePaged } from "../ui/Controls";
 import { HealthBadge, HealthDot, HealthIcon, linkState } from "../ui/Health";
 import { ItemIcon, ItemLink, KIND_LABELS } from "../ui/Item";
 import { PoolUsage } from "../ui/PoolUsage";
@@ -20,6 +21,9 @@ import { TrafficSection } from "./TrafficChart";
 const RUNTIMES = { docker: "Docker", podman: "Podman", cni: "CNI" };
 
 const copyable = (values: string[]) => values.map((value) => <Copyable key={value} text={value} />);
+
+const hostsOf = (item: Item) =>
+  item.kind === "network" ? item.segments.map(({ host }) => host) : [item.kind === "host" ? item : item.host];
 
 export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
   const subtitle = (
@@ -45,8 +49,13 @@ export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
       )}
       <Problems problems={item.findings.map((finding) => ({ finding, item }))} />
       <Problems title="Warnings" problems={cluster.warnings.filter((warning) => warning.item === item)} />
-      {item.health === "unknown" && (
+      {item.kind === "endpoint" && isSilent(item.host.data) && (
         <p className="section muted">This container's host is not responding, so this is its last known state.</p>
+      )}
+      {item.health === "unknown" && hostsOf(item).some(({ data }) => isLocked(data, cluster.topology)) && (
+        <p className="section muted">
+          <UnlockLink /> to see the state of other hosts.
+        </p>
       )}
       <TrafficSection cluster={cluster} item={item} />
       {item.kind === "host" && <HostDetails host={item} />}
@@ -161,7 +170,7 @@ function NetworkDetails({ network }: { network: NetworkItem }) {
               <span className="row-name">{host.name}</span>
               <span className="row-detail">
                 {(hostAddresses.find((entry) => entry.host === host.id)?.address ?? link)?.concat(" · ")}
-                {plural(endpoints.length, "container")}
+                {plural(countContainers(endpoints), "container")}
               </span>
               <Throughput series={seriesKey.segment(host.id, network.id)} />
             </ItemLink>
@@ -209,12 +218,6 @@ function PolicyDetails({ policy }: { policy: Policy }) {
     )),
   };
   return <Facts title="Network policy" facts={facts} />;
-}
-
-function formatPorts({ address, host, endpoint, count, protocol }: Endpoint["published"][number]): string {
-  const range = (first: number) => (count > 1 ? `${first}-${first + count - 1}` : first);
-  const prefix = !address ? "" : address.includes(":") ? `[${address}]:` : `${address}:`;
-  return `${prefix}${range(host)}:${range(endpoint)}/${protocol}`;
 }
 
 function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {

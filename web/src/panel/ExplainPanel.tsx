@@ -3,31 +3,18 @@
 import { ArrowUpDown, Lock, Route } from "lucide-react";
 import { type SubmitEvent, useEffect, useMemo, useRef, useState } from "react";
 import type { Cluster } from "../model/cluster";
+import { hostAndPort, isUrl, joinPort, splitPort } from "../model/destination";
 import { search } from "../model/search";
 import { showDialog } from "../state/display";
-import { runExplain, useCurrentExplain, useExplain } from "../state/explain";
-import { openExplain } from "../state/route";
+import { clearExplain, runExplain, useCurrentExplain } from "../state/explain";
+import { type Question, openExplain } from "../state/route";
 import { IconButton, Message } from "../ui/Controls";
 import { HealthIcon } from "../ui/Health";
 import { describeItem } from "../ui/Item";
-import { ExplainReport } from "./ExplainReport";
+import { ExplainReport, revealVerdict } from "./ExplainReport";
 import { PanelHeader } from "./Sections";
 
 const MAX_SUGGESTIONS = 12;
-
-const isUrl = (text: string) => text.includes("://");
-
-/** Splits `web:80/udp` into a name and a port. An IPv6 address has a port only if it is in brackets. */
-function splitPort(text: string): [string, string] {
-  if (isUrl(text)) return [text, ""];
-  const [, bracketed, plain, port = ""] = text.match(/^(?:\[(.+)\]|([^:]+)):([^:]+)$/) ?? [];
-  return [bracketed ?? plain ?? text, port];
-}
-
-function joinPort(name: string, port: string): string {
-  if (!port || isUrl(name) || splitPort(name)[1]) return name;
-  return name.includes(":") && !name.startsWith("[") ? `[${name}]:${port}` : `${name}:${port}`;
-}
 
 function Suggestions({ id, cluster, query }: { id: string; cluster: Cluster; query: string }) {
   const items = useMemo(() => search([...cluster.endpoints, ...cluster.hosts], query), [cluster, query]);
@@ -40,68 +27,109 @@ function Suggestions({ id, cluster, query }: { id: string; cluster: Cluster; que
   );
 }
 
-function ExplainForm({ cluster, from, to }: Props) {
-  const [fields, setFields] = useState({ source: "", destination: "", port: "" });
-  const { source, destination, port } = fields;
-  const running = useExplain((explain) => explain.running);
+function fieldsOf({ from, to, dns, ipv6 }: Question) {
+  const [destination, port] = splitPort(to);
+  return { source: from, destination, port, dns, ipv6 };
+}
+
+function ExplainForm({ cluster, question }: Props) {
+  const [fields, setFields] = useState(fieldsOf(question));
+  const [problem, setProblem] = useState<string>();
+  const [source, destination, port] = [fields.source.trim(), fields.destination.trim(), fields.port.trim()];
+  const { running } = useCurrentExplain();
   const form = useRef<HTMLFormElement>(null);
   useEffect(() => {
-    const [destination, port] = splitPort(to);
-    setFields({ source: from, destination, port });
+    const { from, to } = question;
+    setFields(fieldsOf(question));
+    setProblem(undefined);
     if (!from || !to) form.current?.querySelectorAll("input")[from ? 1 : 0]?.focus();
-  }, [from, to]);
+  }, [question.from, question.to, question.dns, question.ipv6]);
 
-  const field = (name: keyof typeof fields) => ({
+  // The result on the screen would no longer belong to the form.
+  const edit = (change: Partial<typeof fields>) => {
+    setFields({ ...fields, ...change });
+    setProblem(undefined);
+    clearExplain();
+  };
+  const field = (name: "source" | "destination" | "port") => ({
     value: fields[name],
-    onChange: (event: { target: HTMLInputElement }) => setFields({ ...fields, [name]: event.target.value.trim() }),
+    onChange: (event: { target: HTMLInputElement }) => edit({ [name]: event.target.value }),
     autoCapitalize: "none",
     autoComplete: "off",
     spellCheck: false,
   });
+  const option = (name: "dns" | "ipv6") => ({
+    type: "checkbox",
+    checked: fields[name],
+    onChange: () => edit({ [name]: !fields[name] }),
+  });
   const submit = (event: SubmitEvent<HTMLFormElement>) => {
     event.preventDefault();
     if (running) return;
-    const options = new FormData(event.currentTarget);
-    const request = { source, destination: joinPort(destination, port), dns: options.has("dns") };
-    openExplain(request.source, request.destination);
-    void runExplain(options.has("ipv6") ? { ...request, family: "ipv6" } : request);
+    const joined = joinPort(destination, port);
+    if ("problem" in joined) return setProblem(joined.problem);
+    const options = { dns: fields.dns, ipv6: fields.ipv6 };
+    openExplain(source, joined.destination, options);
+    void runExplain({ from: source, to: joined.destination, ...options });
   };
-  const swap = () => setFields({ port, source: splitPort(destination)[0], destination: source });
+  const swap = () => {
+    const [host, ownPort] = hostAndPort(destination);
+    edit({ source: host, destination: source, port: port || ownPort });
+  };
 
   return (
-    <form ref={form} className="explain-form" onSubmit={submit}>
-      <label className="field">
-        <span>From</span>
-        <input
-          {...field("source")}
-          required={!isUrl(destination)}
-          list="sources"
-          placeholder={isUrl(destination) ? "A device on the LAN" : "Container, host or address"}
-        />
-      </label>
-      <IconButton icon={ArrowUpDown} label="Swap source and destination" onClick={swap} />
-      <label className="field">
-        <span>To</span>
-        <input {...field("destination")} required list="destinations" placeholder="URL, name or address" />
-      </label>
-      <label className="field port">
-        <span>Port</span>
-        <input {...field("port")} placeholder="ping" title="A port, such as 443 or 53/udp" pattern="\d+(/(tcp|udp))?" />
-      </label>
-      <div className="explain-options">
-        <label>
-          <input type="checkbox" name="dns" /> Look up in DNS
+    <>
+      <form ref={form} className="explain-form" onSubmit={submit}>
+        <label className="field">
+          <span>From</span>
+          <input
+            {...field("source")}
+            required={!isUrl(destination)}
+            list="sources"
+            placeholder={isUrl(destination) ? "A device on the LAN" : "Container, host or address"}
+          />
         </label>
-        <label>
-          <input type="checkbox" name="ipv6" /> IPv6
+        <IconButton icon={ArrowUpDown} label="Swap source and destination" onClick={swap} />
+        <label className="field">
+          <span>To</span>
+          <input {...field("destination")} required list="destinations" placeholder="URL, name or address" />
         </label>
-        <button className="button primary" aria-disabled={running}>
-          Run
-        </button>
-      </div>
-      <Suggestions id="sources" cluster={cluster} query={source} />
-      <Suggestions id="destinations" cluster={cluster} query={destination} />
-    </form>
+        <label className="field port">
+          <span>Port</span>
+          <input
+            {...field("port")}
+            placeholder={isUrl(destination) || hostAndPort(destination)[1] ? "" : "ping"}
+            title="A port, such as 443 or 53/udp"
+          />
+        </label>
+        <div className="explain-options">
+          <label>
+            <input {...option("dns")} /> Look up in DNS
+          </label>
+          <label>
+            <input {...option("ipv6")} /> IPv6
+          </label>
+          <button className="button primary" aria-disabled={running}>
+            Run
+          </button>
+        </div>
+        <Suggestions id="sources" cluster={cluster} query={source} />
+        <Suggestions id="destinations" cluster={cluster} query={destination} />
+      </form>
+      {problem ? <NotRun reason={problem} /> : <Outcome />}
+    </>
+  );
+}
+
+function NotRun({ reason }: { reason: string }) {
+  return (
+    <div className="verdict is-warning" role="alert">
+      <HealthIcon health="warning" />
+      <h3 ref={revealVerdict}>The test did not run</h3>
+      <p>
+        <Message text={reason} />
+      </p>
+    </div>
   );
 }
 
@@ -115,17 +143,7 @@ function Outcome() {
       </p>
     );
   }
-  if (error) {
-    return (
-      <div className="verdict is-warning" role="alert">
-        <HealthIcon health="warning" />
-        <h3>The test did not run</h3>
-        <p>
-          <Message text={[error.message, error.hint].filter(Boolean).join("; ")} />
-        </p>
-      </div>
-    );
-  }
+  if (error) return <NotRun reason={[error.message, error.hint].filter(Boolean).join("; ")} />;
   return (
     <p className="section muted">
       Trunkline follows a probe through each route, interface, tunnel and firewall on the path, and shows where it
@@ -137,8 +155,7 @@ function Outcome() {
 
 interface Props {
   cluster: Cluster;
-  from: string;
-  to: string;
+  question: Question;
 }
 
 export function ExplainPanel(props: Props) {
@@ -152,10 +169,7 @@ export function ExplainPanel(props: Props) {
           </button>
         </div>
       ) : (
-        <>
-          <ExplainForm {...props} />
-          <Outcome />
-        </>
+        <ExplainForm {...props} />
       )}
     </>
   );

@@ -116,6 +116,11 @@ function legsOf({ steps }: Report) {
   return legs;
 }
 
+/** On a low screen, the form fills the whole panel. */
+export function revealVerdict(heading: HTMLElement | null) {
+  heading?.scrollIntoView({ block: "nearest" });
+}
+
 export function ExplainReport({ report }: { report: Report }) {
   const isQualified = report.verdict === "reachable" && report.steps.some((step) => step.status === "warning");
   const { health, title } = VERDICTS[isQualified ? "qualified" : report.verdict];
@@ -124,7 +129,7 @@ export function ExplainReport({ report }: { report: Report }) {
     <>
       <div className={`verdict is-${health}`} role="alert">
         <HealthIcon health={health} />
-        <h3>
+        <h3 ref={revealVerdict}>
           {title} {report.cause && <code className="problem-code">{report.cause}</code>}
         </h3>
         <p>

@@ -1,7 +1,8 @@
 /** The side panel while nothing is selected: the cluster's health, traffic and events. */
 
-import { type Cluster, type Health, countContainers, isFailing, isSilent } from "../model/cluster";
+import { type Cluster, countContainers } from "../model/cluster";
 import { count, plural } from "../model/format";
+import { type Health, isFailing, isSilent } from "../model/health";
 import { traffic, useLive } from "../state/live";
 import { HealthIcon } from "../ui/Health";
 import { EndpointList, Events, Problems } from "./Sections";
@@ -17,6 +18,8 @@ export function useVerdict({ problems, warnings, hosts, topology }: Cluster): { 
   if (topology.store.state.state !== "reachable") return { health, title: "The store is unavailable" };
   const failing = topology.services.filter(isFailing).length;
   if (failing > 0) return { health, title: plural(failing, "failing service") };
+  const unknown = topology.services.filter(({ state }) => state === "unknown").length;
+  if (unknown > 0) return { health: "unknown", title: `${plural(unknown, "service")} in an unknown state` };
   if (warnings.length > 0) return { health, title: plural(warnings.length, "warning") };
   const isLimited = topology.redacted && hosts.length > 1;
   return { health: "ok", title: isLimited ? "No problems on this host" : "No problems found" };

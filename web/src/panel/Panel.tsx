@@ -19,7 +19,7 @@ interface Props {
 
 function Content({ cluster, selected, panel }: Props & { panel: Route["panel"] }) {
   if (!panel) return <Overview cluster={cluster} />;
-  if (panel.kind === "explain") return <ExplainPanel cluster={cluster} from={panel.from} to={panel.to} />;
+  if (panel.kind === "explain") return <ExplainPanel cluster={cluster} question={panel} />;
   if (selected) return <Details cluster={cluster} item={selected} />;
   return (
     <>

@@ -3,11 +3,13 @@
 import { X } from "lucide-react";
 import type { ReactNode } from "react";
 import type { HostEvent } from "../api/topology";
-import { type Cluster, type EndpointItem, type Problem, countContainers, healthLabel } from "../model/cluster";
+import { type Cluster, type EndpointItem, type Problem, countContainers } from "../model/cluster";
 import { describeEvent } from "../model/events";
 import { count, dateTime, recentTime } from "../model/format";
+import { healthLabel } from "../model/health";
+import { useLive } from "../state/live";
 import { navigate } from "../state/route";
-import { IconButton, Message, usePaged } from "../ui/Controls";
+import { IconButton, Message, UnlockLink, usePaged } from "../ui/Controls";
 import { HealthDot, HealthIcon } from "../ui/Health";
 import { ItemLink } from "../ui/Item";
 import { Throughput } from "../ui/Traffic";
@@ -68,6 +70,7 @@ export function Problems({
   linked?: boolean;
 }) {
   const [shown, more] = usePaged(problems, 4);
+  const isRedacted = useLive((live) => live.cluster?.topology.redacted);
   if (problems.length === 0) return null;
   return (
     <Section title={title} total={problems.length}>
@@ -79,9 +82,16 @@ export function Problems({
               {!linked ? finding.name : item ? <ItemLink item={item} /> : "Store"}
               <code className="problem-code">{finding.code}</code>
             </div>
-            <p>
-              <Message text={finding.problem} />
-            </p>
+            {/* Only the page's own findings have no code, and those are not redacted. */}
+            {isRedacted && finding.code ? (
+              <p>
+                <UnlockLink /> to see the details and the fix.
+              </p>
+            ) : (
+              <p>
+                <Message text={finding.problem} />
+              </p>
+            )}
             {finding.hint && (
               <p className="muted">
                 <strong>Fix:</strong> <Message text={finding.hint} />

@@ -2,8 +2,9 @@
 
 import { useEffect, useRef, useState } from "react";
 import uPlot from "uplot";
-import { type Cluster, type Item, isSilent } from "../model/cluster";
+import type { Cluster, Item } from "../model/cluster";
 import { bitRate, count } from "../model/format";
+import { isSilent } from "../model/health";
 import { type Point, seriesKey } from "../model/traffic";
 import { useDisplay } from "../state/display";
 import { traffic, useLive } from "../state/live";

@@ -4,7 +4,7 @@ import { useEffect } from "react";
 import { MapView } from "../map/MapView";
 import { type Cluster, findItem } from "../model/cluster";
 import { Panel, focusPanel } from "../panel/Panel";
-import { useDisplay } from "../state/display";
+import { showDialog, useDisplay } from "../state/display";
 import { useLive } from "../state/live";
 import { useRoute, useView } from "../state/route";
 import { Dialog } from "../ui/Controls";
@@ -31,6 +31,9 @@ function Workspace({ cluster }: { cluster: Cluster }) {
   useEffect(() => {
     document.title = selected ? `${selected.name} · Trunkline` : "Trunkline";
   }, [selected?.name]);
+  useEffect(() => {
+    if (dialog === "unlock" && !cluster.topology.redacted) showDialog(null);
+  }, [dialog, cluster.topology.redacted]);
   return (
     <div className={classes("workspace", isStale && "stale")}>
       <main className={`view-${view}`}>

@@ -1,7 +1,7 @@
 /** The top bar, with the navigation. On a phone, the navigation moves to the bottom of the screen. */
 
 import { Globe, Grid3x3, Keyboard, List, Lock, LogOut, Moon, Network, Route, Search, Sun } from "lucide-react";
-import { clearToken } from "../api/client";
+import { signOut } from "../api/token";
 import type { Cluster } from "../model/cluster";
 import { showDialog, toggleTheme, useDisplay } from "../state/display";
 import { useLive } from "../state/live";
@@ -37,12 +37,6 @@ function Connection() {
       <HealthDot health={isLive ? "ok" : "down"} /> <span>{isLive ? "Live" : "Offline"}</span>
     </span>
   );
-}
-
-/** Reloading also discards everything that the token has revealed. */
-function signOut() {
-  clearToken();
-  location.reload();
 }
 
 export function Header({ cluster }: { cluster: Cluster | null }) {

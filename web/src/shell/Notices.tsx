@@ -1,11 +1,13 @@
 /** Banners that say when the page is incomplete or out of date. They float above the map, so that it does not move. */
 
-import { Database, Lock, type LucideIcon, ServerOff, Unplug } from "lucide-react";
+import { Database, KeyRound, Lock, type LucideIcon, ServerOff, Unplug } from "lucide-react";
 import type { ReactNode } from "react";
-import { type Cluster, type Health, isSilent } from "../model/cluster";
+import { dismissRejection, useToken } from "../api/token";
+import type { Cluster } from "../model/cluster";
 import { clockTime } from "../model/format";
-import { showDialog } from "../state/display";
+import { type Health, isSilent } from "../model/health";
 import { refresh, useLive } from "../state/live";
+import { UnlockLink } from "../ui/Controls";
 
 const STORE_STATES = {
   unreachable: "The store is unreachable.",
@@ -36,7 +38,10 @@ function Disconnected({ isDaemon }: { isDaemon: boolean }) {
   const updated = useLive((live) => live.updated);
   return (
     <Notice icon={Unplug} health="down" title={isDaemon ? "The daemon is not responding." : "Disconnected."}>
-      Showing the state at {clockTime(updated)}. <button onClick={refresh}>Retry now</button>
+      Showing the state at {clockTime(updated)}.{" "}
+      <button className="text-button" onClick={refresh}>
+        Retry now
+      </button>
     </Notice>
   );
 }
@@ -59,8 +64,7 @@ function ClusterNotices({ cluster }: { cluster: Cluster }) {
       )}
       {redacted && (
         <Notice icon={Lock} health="unknown" title="Limited view.">
-          Events, Explain and the state of other hosts need a token.{" "}
-          <button onClick={() => showDialog("unlock")}>Unlock</button>
+          Events, Explain and the state of other hosts need a token. <UnlockLink />
         </Notice>
       )}
     </>
@@ -69,8 +73,17 @@ function ClusterNotices({ cluster }: { cluster: Cluster }) {
 
 export function Notices({ cluster }: { cluster: Cluster }) {
   const status = useLive((live) => live.error?.status);
+  const isRejected = useToken((token) => token.isRejected);
   return (
     <div className="notices" role="status" aria-label="Notices">
+      {isRejected && (
+        <Notice icon={KeyRound} health="down" title="The token is wrong or has been replaced.">
+          {!cluster.topology.redacted && "You are still signed in with the previous one. "}
+          <button className="text-button" onClick={dismissRejection}>
+            Dismiss
+          </button>
+        </Notice>
+      )}
       {status === undefined ? <ClusterNotices cluster={cluster} /> : <Disconnected isDaemon={status !== 0} />}
     </div>
   );

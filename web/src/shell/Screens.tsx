@@ -2,8 +2,9 @@
 
 import { Bug, Lock, Network, Unplug } from "lucide-react";
 import { Component, type ReactNode, type SubmitEvent, useState } from "react";
-import { type ApiError, setToken } from "../api/client";
-import { refresh, useLive } from "../state/live";
+import type { ApiError } from "../api/client";
+import { offerToken, useToken } from "../api/token";
+import { refresh } from "../state/live";
 import { Copyable, Empty, Message } from "../ui/Controls";
 
 export function Loading() {
@@ -39,10 +40,10 @@ export function NoNetworks() {
 
 export function Unlock() {
   const [text, setText] = useState("");
-  const isRejected = useLive((live) => live.tokenRejected);
+  const isRejected = useToken((token) => token.isRejected);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
-    useLive.setState({ tokenRejected: !setToken(text) });
+    offerToken(text);
     refresh();
   };
   return (

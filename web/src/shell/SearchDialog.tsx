@@ -2,8 +2,9 @@
 
 import { Search } from "lucide-react";
 import { type KeyboardEvent, useEffect, useMemo, useState } from "react";
-import { type Cluster, type Item, healthLabel } from "../model/cluster";
+import type { Cluster, Item } from "../model/cluster";
 import { plural } from "../model/format";
+import { healthLabel } from "../model/health";
 import { search } from "../model/search";
 import { select } from "../state/route";
 import { Dialog, closeDialog } from "../ui/Controls";

@@ -2,11 +2,12 @@
 
 import { create } from "zustand";
 import { ApiError, postExplain } from "../api/client";
-import type { ExplainRequest, Report, Step } from "../api/explain";
-import { useRoute } from "./route";
+import type { Report, Step } from "../api/explain";
+import { useLive } from "./live";
+import { type Question, useRoute } from "./route";
 
 interface Explain {
-  request: ExplainRequest | null;
+  question: Question | null;
   running: boolean;
   report: Report | null;
   error: ApiError | null;
@@ -14,24 +15,34 @@ interface Explain {
   highlighted: Step | null;
 }
 
-const IDLE: Explain = { request: null, running: false, report: null, error: null, highlighted: null };
+const IDLE: Explain = { question: null, running: false, report: null, error: null, highlighted: null };
 
 export const useExplain = create<Explain>(() => IDLE);
 
+/** Discards the result, and any that is still to come. */
+export const clearExplain = () => useExplain.setState(IDLE);
+
+// A result is only for those who have the token.
+useLive.subscribe(({ cluster }) => {
+  if (!cluster || cluster.topology.redacted) clearExplain();
+});
+
 /** Sends probes, so only a user's action may call it. A link only fills in the form. */
-export async function runExplain(request: ExplainRequest) {
-  useExplain.setState({ ...IDLE, request, running: true });
-  try {
-    useExplain.setState({ report: await postExplain(request), running: false });
-  } catch (cause) {
-    useExplain.setState({ error: ApiError.from(cause), running: false });
-  }
+export async function runExplain(question: Question) {
+  const { from, to, dns, ipv6 } = question;
+  useExplain.setState({ ...IDLE, question, running: true });
+  const request = { source: from, destination: to, dns, family: ipv6 ? ("ipv6" as const) : undefined };
+  const result = await postExplain(request).catch(ApiError.from);
+  if (useExplain.getState().question !== question) return;
+  useExplain.setState(
+    result instanceof ApiError ? { error: result, running: false } : { report: result, running: false },
+  );
 }
 
-/** Returns the state if it belongs to the source and destination in the URL, or else an empty state. */
+/** Returns the state if it belongs to the question in the URL, or else an empty state. */
 export function useCurrentExplain(): Explain {
   const state = useExplain();
   const panel = useRoute((route) => route.panel);
-  const { source, destination } = state.request ?? {};
-  return panel?.kind === "explain" && panel.from === source && panel.to === destination ? state : IDLE;
+  const fields = ["from", "to", "dns", "ipv6"] as const;
+  return panel?.kind === "explain" && fields.every((field) => panel[field] === state.question?.[field]) ? state : IDLE;
 }

@@ -1,8 +1,9 @@
 /** Polls the server while the page is visible. A hidden page causes no work on any host. */
 
 import { create } from "zustand";
-import { ApiError, clearToken, getToken, resource } from "../api/client";
+import { ApiError, resource } from "../api/client";
 import type { Stats } from "../api/stats";
+import { acceptToken, getToken, rejectToken } from "../api/token";
 import type { Topology } from "../api/topology";
 import { type Cluster, joinTopology } from "../model/cluster";
 import { TrafficHistory } from "../model/traffic";
@@ -21,8 +22,6 @@ interface Live {
   /** Time of the last successful request for the topology. */
   updated: number;
   error: ApiError | null;
-  /** Whether the server has rejected the latest token. */
-  tokenRejected: boolean;
   trafficError: ApiError | null;
   /** Time of the last change to `traffic`. Components subscribe to it. */
   sampled: number;
@@ -32,7 +31,6 @@ export const useLive = create<Live>(() => ({
   cluster: null,
   updated: 0,
   error: null,
-  tokenRejected: false,
   trafficError: null,
   sampled: 0,
 }));
@@ -42,20 +40,26 @@ export const traffic = new TrafficHistory();
 const fetchTopology = resource<Topology>("topology");
 const fetchStats = resource<Stats>("stats");
 
-async function updateTopology() {
+async function updateTopology(): Promise<void> {
   const token = getToken();
-  try {
-    const topology = await fetchTopology();
+  const result = await fetchTopology().catch(ApiError.from);
+  if (token !== getToken()) return updateTopology();
+
+  if (!(result instanceof ApiError)) {
+    if (token) acceptToken(token);
     const previous = useLive.getState().cluster;
-    const cluster = previous?.topology === topology ? previous : joinTopology(topology, previous);
+    if (result.redacted && previous?.topology.redacted === false) traffic.clear();
+    const cluster = previous?.topology === result ? previous : joinTopology(result, previous);
     useLive.setState({ cluster, updated: Date.now(), error: null });
-  } catch (cause) {
-    const error = ApiError.from(cause);
-    if (error.status !== 401) return useLive.setState({ error });
-    if (token !== getToken()) return;
-    clearToken();
-    traffic.interrupt();
-    useLive.setState((live) => ({ cluster: null, error, tokenRejected: live.tokenRejected || token !== null }));
+  } else if (result.status !== 401) {
+    useLive.setState({ error: result });
+  } else if (token) {
+    // The previous token may still be good, and a local user sees a limited view without one.
+    rejectToken(token);
+    return updateTopology();
+  } else {
+    traffic.clear();
+    useLive.setState({ cluster: null, error: result });
   }
 }
 

@@ -1,21 +1,36 @@
 /** Keeps the view and the selection in the URL's fragment, as in `#/map?host=edge1`, so that each has a link. */
 
 import { create } from "zustand";
-import { setToken } from "../api/client";
+import { offerToken } from "../api/token";
 import type { Cluster, Item } from "../model/cluster";
 import { narrowScreen } from "./display";
 import { useLive } from "./live";
 
 const VIEWS = ["services", "map", "list", "addresses"] as const;
 const KINDS = ["host", "network", "endpoint"] as const;
+export const TABLES = ["containers", "hosts", "networks"] as const;
 
 type View = (typeof VIEWS)[number];
 
+/** What the form of `explain` asks. */
+export interface Question {
+  from: string;
+  to: string;
+  dns: boolean;
+  ipv6: boolean;
+}
+
+/** The URL also keeps the settings of the views that are not shown, so that the user finds them as they left them. */
 export interface Route {
   /** Null until the user has chosen one. See `useView`. */
   view: View | null;
   /** The content of the side panel. Null shows the overview. */
-  panel: { kind: Item["kind"]; slug: string } | { kind: "explain"; from: string; to: string } | null;
+  panel: { kind: Item["kind"]; slug: string } | ({ kind: "explain" } & Question) | null;
+  /** The table that the list shows. */
+  table: (typeof TABLES)[number];
+  /** The column to sort by, such as `ip-address`. A leading `-` reverses the order. */
+  sort: string | null;
+  filter: string;
   /** The subnet that the address map shows, as `NETWORK/PREFIX`. */
   subnet: string | null;
   /** The part of that subnet that the address map has zoomed in on. */
@@ -26,22 +41,27 @@ function parse(fragment: string): Route {
   const [, path, query] = fragment.match(/^#\/(\w*)\??(.*)$/) ?? [];
   const params = new URLSearchParams(query);
   const kind = KINDS.find((candidate) => params.has(candidate));
-  const explain = { kind: "explain", from: params.get("from") ?? "", to: params.get("to") ?? "" } as const;
+  const [from, to] = [params.get("from") ?? "", params.get("to") ?? ""];
+  const explain = { kind: "explain", from, to, dns: params.has("dns"), ipv6: params.has("ipv6") } as const;
   return {
     view: VIEWS.find((view) => view === path) ?? null,
     panel: kind ? { kind, slug: params.get(kind) ?? "" } : params.has("from") ? explain : null,
+    table: TABLES.find((table) => table === params.get("table")) ?? "containers",
+    sort: params.get("sort"),
+    filter: params.get("filter") ?? "",
     subnet: params.get("subnet"),
     block: params.get("block"),
   };
 }
 
-function format({ view, panel, subnet, block }: Route): string {
+function format({ view, panel, table, ...settings }: Route): string {
   const params = new URLSearchParams();
-  if (view === "addresses" && subnet) params.set("subnet", subnet);
-  if (view === "addresses" && block) params.set("block", block);
+  if (table !== "containers") params.set("table", table);
+  for (const [name, value] of Object.entries(settings)) if (value) params.set(name, value);
   if (panel?.kind === "explain") {
     params.set("from", panel.from);
     params.set("to", panel.to);
+    for (const option of ["dns", "ipv6"] as const) if (panel[option]) params.set(option, "1");
   } else if (panel) {
     params.set(panel.kind, panel.slug);
   }
@@ -69,10 +89,11 @@ export function useHref(): (change: Partial<Route>) => string {
   return (change) => format({ ...route, ...change });
 }
 
-export function navigate(change: Partial<Route>) {
-  const route = { ...useRoute.getState(), ...change };
-  if (format(route) !== location.hash) history.pushState(null, "", format(route));
-  useRoute.setState(route);
+/** Changes the route. With `replace`, Back skips the previous one. */
+export function navigate(change: Partial<Route>, { replace = false } = {}) {
+  useRoute.setState(change);
+  const fragment = format(useRoute.getState());
+  if (fragment !== location.hash) history[replace ? "replaceState" : "pushState"](null, "", fragment);
 }
 
 export const selecting = (item: Item): Partial<Route> => ({ panel: { kind: item.kind, slug: item.slug } });
@@ -80,17 +101,17 @@ export const selecting = (item: Item): Partial<Route> => ({ panel: { kind: item.
 export const select = (item: Item) => navigate(selecting(item));
 
 /** Opens the panel beside the map, on which it draws the path, or beside the services if those are shown. */
-export function openExplain(from = "", to = "") {
+export function openExplain(from = "", to = "", options = { dns: false, ipv6: false }) {
   const hasServices = !!useLive.getState().cluster?.topology.services.length;
   const showsServices = hasServices && (useRoute.getState().view ?? "services") === "services";
-  navigate({ view: showsServices ? "services" : "map", panel: { kind: "explain", from, to } });
+  navigate({ view: showsServices ? "services" : "map", panel: { kind: "explain", from, to, ...options } });
 }
 
-/** Follows the URL. A token in it is stored and removed from the address bar, and then `onToken` is called. */
+/** Follows the URL. A token in it is tried and removed from the address bar, and then `onToken` is called. */
 export function startRouting(onToken: () => void) {
   const follow = () => {
     if (location.hash.startsWith("#token=")) {
-      setToken(location.hash);
+      offerToken(location.hash);
       history.replaceState(null, "", format(useRoute.getState()));
       onToken();
     }

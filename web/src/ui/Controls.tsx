@@ -12,6 +12,14 @@ export function IconButton({ icon: Icon, label, onClick }: { icon: LucideIcon; l
   );
 }
 
+export function UnlockLink() {
+  return (
+    <button className="text-button" onClick={() => showDialog("unlock")}>
+      Unlock
+    </button>
+  );
+}
+
 /** Shows a value in a fixed-width font, with a button that copies it. */
 export function Copyable({ text, className = "" }: { text: string; className?: string }) {
   const [copied, setCopied] = useState(false);

@@ -13,8 +13,8 @@ import {
 } from "lucide-react";
 import type { Step } from "../api/explain";
 import type { Interface, Policy } from "../api/topology";
-import type { Health } from "../model/cluster";
 import { policyLabel } from "../model/features";
+import type { Health } from "../model/health";
 
 export const HealthDot = ({ health }: { health: Health }) => <span className={`dot is-${health}`} />;
 

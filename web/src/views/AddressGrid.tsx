@@ -2,7 +2,7 @@
 
 import { type CSSProperties, type KeyboardEvent, useState } from "react";
 import { type Block, type Cell, formatAddress, formatBlock } from "../model/addresses";
-import type { Item } from "../model/cluster";
+import { type Item, countContainers } from "../model/cluster";
 import { plural } from "../model/format";
 import { useDisplay } from "../state/display";
 import { select } from "../state/route";
@@ -10,8 +10,8 @@ import { classes } from "../ui/classes";
 
 interface Props {
   cells: Cell[];
-  /** Whether a DHCP server assigns the addresses, in which case other devices may use those that look free. */
-  isLeased: boolean;
+  /** What to call an address in the pool that nothing is known to use. */
+  free: string;
   selected: Item | undefined;
   onZoom: (block: Block) => void;
 }
@@ -25,12 +25,14 @@ const LEGEND = {
   host: "Host",
   gateway: "Gateway",
   reserved: "Reserved",
+  remembered: "Remembered",
   "outside-pool": "Outside the pool",
 };
 
 const isSingle = ({ block }: Cell) => block.length === block.bits;
 
-const containersIn = (cell: Cell) => cell.assignments.filter((entry) => entry.purpose === "endpoint").length;
+const containersIn = ({ assignments }: Cell) =>
+  countContainers(assignments.flatMap(({ item }) => (item?.kind === "endpoint" ? item : [])));
 
 /** Returns the byte that tells a cell from its neighbors. */
 function cellLabel({ block }: Cell): string {
@@ -38,28 +40,29 @@ function cellLabel({ block }: Cell): string {
   return block.bits === 32 ? byte.toString() : byte.toString(16).padStart(2, "0");
 }
 
-function describeCell(cell: Cell, isLeased: boolean): [string, string] {
+function describeCell(cell: Cell, free: string): [string, string] {
   const { block, assignments, inPool } = cell;
   if (!isSingle(cell)) return [formatBlock(block), plural(containersIn(cell), "container")];
-  const free = isLeased ? "Not used by Trunkline" : inPool ? "Free" : "Outside the pool";
-  return [formatAddress(block), assignments.map((entry) => entry.label).join(", ") || free];
+  const unused = inPool ? free : LEGEND["outside-pool"];
+  return [formatAddress(block), assignments.map((entry) => entry.label).join(", ") || unused];
 }
 
 function cellClass(cell: Cell): string {
   const endpoint = cell.assignments.find((entry) => entry.purpose === "endpoint");
   if (endpoint) return isSingle(cell) ? `endpoint-cell is-${endpoint.item?.health}` : "block-cell";
-  const purpose = isSingle(cell) && cell.assignments[0]?.purpose;
-  return purpose || (cell.inPool ? "free" : "outside-pool");
+  const purposes = isSingle(cell) ? cell.assignments.map(({ purpose }) => purpose) : [];
+  const unused = classes(cell.inPool ? "free" : "outside-pool", purposes.length > 0 && "remembered");
+  return purposes.find((purpose) => purpose !== "remembered") ?? unused;
 }
 
-export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
+export function AddressGrid({ cells, free, selected, onZoom }: Props) {
   const isRoomy = cells.length <= MAX_ROOMY_CELLS && !cells.some(isSingle);
   const columns = useDisplay((display) => (isRoomy ? 4 : 32) / (display.isPhone ? 2 : 1));
   const [focused, setFocused] = useState(0);
   const [pointed, setPointed] = useState<number>();
   const busiest = Math.max(1, ...cells.map(containersIn));
   const described = cells[pointed ?? -1];
-  const [subject, usage] = described ? describeCell(described, isLeased) : [];
+  const [subject, usage] = described ? describeCell(described, free) : [];
 
   const onKeyDown = (event: KeyboardEvent<HTMLElement>) => {
     const moves = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns };
@@ -90,13 +93,13 @@ export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
             className={classes("cell", cellClass(cell))}
             style={{ "--density": containersIn(cell) / busiest } as CSSProperties}
             tabIndex={index === Math.min(focused, cells.length - 1) ? 0 : -1}
-            aria-label={describeCell(cell, isLeased).join(": ")}
+            aria-label={describeCell(cell, free).join(": ")}
             aria-current={!!selected && cell.assignments.some((entry) => entry.item === selected)}
             onPointerEnter={() => setPointed(index)}
             onFocus={() => [setFocused, setPointed].forEach((set) => set(index))}
             onClick={() => activate(cell)}
           >
-            {isRoomy ? describeCell(cell, isLeased).map((line) => <span key={line}>{line}</span>) : cellLabel(cell)}
+            {isRoomy ? describeCell(cell, free).map((line) => <span key={line}>{line}</span>) : cellLabel(cell)}
           </button>
         ))}
       </div>
@@ -105,8 +108,8 @@ export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
           <code>{subject}</code> {usage}
         </span>
         <span className="grid-legend">
-          {Object.entries({ ...LEGEND, free: isLeased ? "Not used by Trunkline" : "Free" })
-            .filter(([name]) => cells.some((cell) => cellClass(cell).startsWith(name)))
+          {Object.entries({ ...LEGEND, free })
+            .filter(([name]) => cells.some((cell) => cellClass(cell).split(" ").includes(name)))
             .map(([name, label]) => (
               <span key={name}>
                 <i className={`cell ${name}`} /> {label}

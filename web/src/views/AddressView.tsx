@@ -1,11 +1,12 @@
 /** The address map of each subnet. A subnet with more than 256 addresses is shown as blocks to zoom in on. */
 
 import { ChevronRight, Grid3x3 } from "lucide-react";
-import { useMemo, useState } from "react";
+import { useEffect, useMemo, useState } from "react";
 import type { Subnet } from "../api/topology";
 import { type Assignment, type Block, assignments, blockAround, cellsOf, contains } from "../model/addresses";
-import { formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses";
+import { countUnlisted, formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses";
 import type { Cluster, Item, NetworkItem } from "../model/cluster";
+import { count } from "../model/format";
 import { neighborsOf } from "../model/groups";
 import { navigate, useHref, useRoute } from "../state/route";
 import { Empty } from "../ui/Controls";
@@ -73,6 +74,8 @@ function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }
   const parent = blockAround(block, Math.max(whole.length, Math.ceil(block.length / 8) * 8 - 8));
   const trail = [...new Set([whole, parent, block].map(formatBlock))];
   const isLeased = network.data.dhcp && whole.bits === 32;
+  const unlisted = isLeased ? 0 : countUnlisted(subnet, whole, used);
+  const free = unlisted > 0 ? "Free or reserved" : "Free";
   const cellLength = cells[0]?.block.length;
   const pool = subnet.ranges.map(({ first, last }) => `${first} – ${last}`).join(", ");
   return (
@@ -89,10 +92,11 @@ function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }
         {cellLength !== block.bits && `Each cell is a /${cellLength}. Select one to zoom in. `}
         {isLeased && "The LAN's DHCP server manages this subnet, so other devices may use any of the other addresses."}
         {!isLeased && `Trunkline allocates addresses from ${pool || "the whole subnet"}.`}
+        {unlisted > 0 && ` It skips ${count(unlisted)} of those that look free, such as a host's own address.`}
       </p>
       <AddressGrid
         cells={cells}
-        isLeased={isLeased}
+        free={isLeased ? "Not used by Trunkline" : free}
         selected={selected}
         onZoom={(cell) => navigate({ subnet: key, block: formatBlock(zoomToUsed(cell, used)) })}
       />
@@ -114,6 +118,11 @@ export function AddressView(props: Props) {
   const [initial] = useState(props.selected?.kind === "endpoint" ? props.selected.network.id : props.selected?.id);
   const current =
     entries.find(({ key }) => key === requested) ?? entries.find(({ network }) => network.id === initial) ?? entries[0];
+  // A link without the subnet would open that of its selection.
+  const unnamed = !requested && (initial || props.selected) ? current?.key : undefined;
+  useEffect(() => {
+    if (unnamed) navigate({ subnet: unnamed }, { replace: true });
+  }, [unnamed]);
   if (!current) {
     return (
       <Empty icon={Grid3x3} title="No subnets yet">

@@ -1,15 +1,18 @@
 /** Tables with the same content as the map, for screen readers and for sorting. */
 
-import { Search, SearchX } from "lucide-react";
-import { useDeferredValue, useMemo, useState } from "react";
+import { SearchX } from "lucide-react";
+import { useDeferredValue, useMemo } from "react";
 import { parseAddress } from "../model/addresses";
 import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
-import { countContainers, healthLabel, networkSummary } from "../model/cluster";
+import { countContainers, networkSummary } from "../model/cluster";
 import { policyLabel } from "../model/features";
 import { count } from "../model/format";
+import { healthLabel } from "../model/health";
 import { search } from "../model/search";
 import { traffic } from "../state/live";
+import { TABLES, navigate, useRoute } from "../state/route";
 import { Empty } from "../ui/Controls";
+import { Filter } from "../ui/Filter";
 import { HealthBadge, PolicyIcon } from "../ui/Health";
 import { ItemLink } from "../ui/Item";
 import { Throughput } from "../ui/Traffic";
@@ -112,29 +115,31 @@ function List<T extends Item>({ items, query, ...table }: ListProps<T>) {
   return <Empty icon={SearchX} title={`No ${table.label.toLowerCase()}${query && " match the filter"}`} />;
 }
 
+const LABELS = { containers: "Containers", hosts: "Hosts", networks: "Networks" };
+
 export function ListView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
-  const totals = { Containers: cluster.endpoints, Hosts: cluster.hosts, Networks: cluster.networks };
-  const [label, setLabel] = useState("Containers");
-  const [filter, setFilter] = useState("");
-  const shared = { label, query: useDeferredValue(filter), selected };
+  const { endpoints, hosts, networks } = cluster;
+  const totals = { containers: countContainers(endpoints), hosts: hosts.length, networks: networks.length };
+  const { table, filter } = useRoute();
+  const shared = { label: LABELS[table], query: useDeferredValue(filter), selected };
   return (
     <div className="page">
       <div className="page-toolbar">
         <div className="segmented" role="group" aria-label="Object type">
-          {Object.entries(totals).map(([name, items]) => (
-            <button key={name} aria-pressed={name === label} onClick={() => setLabel(name)}>
-              {name} <span className="section-total">{count(items.length)}</span>
+          {TABLES.map((name) => (
+            <button key={name} aria-pressed={name === table} onClick={() => navigate({ table: name })}>
+              {LABELS[name]} <span className="section-total">{count(totals[name])}</span>
             </button>
           ))}
         </div>
-        <label className="field filter">
-          <Search />
-          <input aria-label="Filter" placeholder="Filter" value={filter} onChange={(e) => setFilter(e.target.value)} />
-        </label>
+        <Filter />
       </div>
-      {label === "Containers" && <List {...shared} items={cluster.endpoints} columns={ENDPOINT_COLUMNS} />}
-      {label === "Hosts" && <List {...shared} items={cluster.hosts} columns={HOST_COLUMNS} />}
-      {label === "Networks" && <List {...shared} items={cluster.networks} columns={NETWORK_COLUMNS} />}
+      {table === "containers" && <List {...shared} items={endpoints} columns={ENDPOINT_COLUMNS} />}
+      {table === "hosts" && <List {...shared} items={hosts} columns={HOST_COLUMNS} />}
+      {table === "networks" && <List {...shared} items={networks} columns={NETWORK_COLUMNS} />}
+      {table === "containers" && totals.containers < endpoints.length && (
+        <p className="table-note muted">A container has one row for each of its networks.</p>
+      )}
     </div>
   );
 }

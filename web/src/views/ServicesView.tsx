@@ -1,31 +1,21 @@
 /** The first view of a standalone host: each service with its URL, its state and who can reach its ports. */
 
-import { Search, SearchX } from "lucide-react";
-import { useMemo, useState } from "react";
+import { SearchX } from "lucide-react";
+import { useMemo } from "react";
 import type { Service } from "../api/topology";
 import { parseAddress } from "../model/addresses";
-import { type Cluster, type Health, type Item, serviceTitle } from "../model/cluster";
+import { type Cluster, type Item, serviceTitle } from "../model/cluster";
+import { SERVICE_STATES } from "../model/health";
+import { search } from "../model/search";
+import { useRoute } from "../state/route";
 import { Empty } from "../ui/Controls";
+import { Filter } from "../ui/Filter";
 import { HealthBadge } from "../ui/Health";
 import { ItemLink } from "../ui/Item";
 import { Url } from "../ui/Url";
 import { type Column, Table } from "./Table";
 
 type Row = Service & { item: Item | undefined };
-
-const STATES: Record<Service["state"], { health: Health; label: string }> = {
-  running: { health: "ok", label: "Running" },
-  stopped: { health: "unknown", label: "Stopped" },
-  paused: { health: "unknown", label: "Paused" },
-  exited: { health: "warning", label: "Exited" },
-  restarting: { health: "warning", label: "Restarting" },
-  unhealthy: { health: "warning", label: "Unhealthy" },
-  unknown: { health: "warning", label: "Unknown" },
-  not_ready: { health: "warning", label: "Not ready" },
-  unnamed: { health: "warning", label: "No name" },
-  warning: { health: "warning", label: "Warning" },
-  problem: { health: "down", label: "Problem" },
-};
 
 const AUDIENCES = {
   lan: { label: "LAN", title: "Every device on the LAN" },
@@ -57,8 +47,8 @@ const COLUMNS: Column<Row>[] = [
   },
   {
     title: "State",
-    cell: ({ state }) => <HealthBadge {...STATES[state]} />,
-    order: ({ state }) => Object.keys(STATES).indexOf(state),
+    cell: ({ state }) => <HealthBadge {...SERVICE_STATES[state]} />,
+    order: ({ state }) => Object.keys(SERVICE_STATES).indexOf(state),
     className: "status",
   },
   {
@@ -75,18 +65,18 @@ const COLUMNS: Column<Row>[] = [
   },
 ];
 
-function matches({ name, url, lan_name, address, state, open }: Service, filter: string): boolean {
-  const ports = open.flatMap(({ to, ports }) => [to, ports]);
-  const text = [name, url, lan_name, address, STATES[state].label, ...ports].join(" ").toLowerCase();
+function matches({ name, url, lan_name, address, state, open, item }: Row, filter: string): boolean {
+  const ports = open.flatMap(({ to, ports }) => [AUDIENCES[to].label, ports]);
+  const text = [name, url, lan_name, address, SERVICE_STATES[state].label, ...ports].join(" ").toLowerCase();
   const words = filter.toLowerCase().split(/\s+/);
-  return words.every((word) => text.includes(word));
+  return words.every((word) => text.includes(word)) || (!!item && search([item], filter).length > 0);
 }
 
 function Totals({ services }: { services: Service[] }) {
   return (
     <div className="service-totals">
       <h2>Services</h2>
-      {Object.entries(STATES).map(([state, { health }]) => {
+      {Object.entries(SERVICE_STATES).map(([state, { health }]) => {
         const total = services.filter((service) => service.state === state).length;
         const text = state === "problem" ? "with a problem" : state.replace("_", " ");
         return total > 0 && <HealthBadge key={state} health={health} label={`${total} ${text}`} />;
@@ -97,19 +87,16 @@ function Totals({ services }: { services: Service[] }) {
 
 export function ServicesView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
   const { services } = cluster.topology;
-  const [filter, setFilter] = useState("");
+  const filter = useRoute((route) => route.filter);
   const rows = useMemo(() => {
-    const found = services.filter((service) => matches(service, filter));
-    return found.map((service) => ({ ...service, item: cluster.byId.get(service.endpoint ?? "") }));
+    const all = services.map((service) => ({ ...service, item: cluster.byId.get(service.endpoint ?? "") }));
+    return all.filter((row) => matches(row, filter));
   }, [cluster, filter]);
   return (
     <div className="page services">
       <div className="page-toolbar">
         <Totals services={services} />
-        <label className="field filter">
-          <Search />
-          <input aria-label="Filter" placeholder="Filter" value={filter} onChange={(e) => setFilter(e.target.value)} />
-        </label>
+        <Filter />
       </div>
       {rows.length > 0 ? (
         <Table label="Services" rows={rows} columns={COLUMNS} itemOf={({ item }) => item} selected={selected} />

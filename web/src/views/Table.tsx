@@ -1,10 +1,10 @@
 /** A sortable table that renders long lists in pages. */
 
 import { ArrowDown, ArrowUp } from "lucide-react";
-import { type ReactNode, useMemo, useState } from "react";
+import { type ReactNode, useMemo } from "react";
 import type { Item } from "../model/cluster";
 import { compareNames } from "../model/format";
-import { select } from "../state/route";
+import { navigate, select, useRoute } from "../state/route";
 import { usePaged } from "../ui/Controls";
 
 const PAGE_ROWS = 100;
@@ -31,23 +31,29 @@ function compare(a: string | number | bigint, b: string | number | bigint): numb
   return a === b ? 0 : a < b === (typeof a === "bigint") ? -1 : 1;
 }
 
+/** Returns the name of a column in the URL. */
+const keyOf = ({ title }: { title: string }) => title.toLowerCase().replaceAll(" ", "-");
+
 export function Table<T>({ label, rows, columns, itemOf, selected }: Props<T>) {
-  const [sort, setSort] = useState<{ column: Column<T>; sign: number }>();
+  const sort = useRoute((route) => route.sort);
+  const signOf = (column: Column<T>) => (sort === keyOf(column) ? 1 : sort === `-${keyOf(column)}` ? -1 : 0);
   // New traffic samples do not sort the rows again, so they stay under the pointer.
   const sorted = useMemo(() => {
-    if (!sort) return rows;
-    const keyed = rows.map((row) => ({ row, key: sort.column.order(row) }));
-    return keyed.sort((a, b) => sort.sign * compare(a.key, b.key)).map(({ row }) => row);
-  }, [rows, sort]);
+    const column = columns.find(signOf);
+    if (!column) return rows;
+    const sign = signOf(column);
+    const keyed = rows.map((row) => ({ row, key: column.order(row) }));
+    return keyed.sort((a, b) => sign * compare(a.key, b.key)).map(({ row }) => row);
+  }, [rows, columns, sort]);
   const [shown, more] = usePaged(sorted, PAGE_ROWS);
 
   const heading = (column: Column<T>) => {
-    const sign = sort?.column === column ? sort.sign : 0;
+    const sign = signOf(column);
     const ascends = sign > 0 !== (rows[0] !== undefined && typeof column.order(rows[0]) === "number");
     const direction = sign === 0 ? undefined : ascends ? "ascending" : "descending";
     return (
       <th key={column.title} scope="col" className={column.className} aria-sort={direction}>
-        <button onClick={() => setSort({ column, sign: sign === 1 ? -1 : 1 })}>
+        <button onClick={() => navigate({ sort: (sign === 1 ? "-" : "") + keyOf(column) })}>
           {column.title} {direction && (ascends ? <ArrowUp /> : <ArrowDown />)}
         </button>
       </th>

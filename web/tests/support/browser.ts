@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Browser, type BrowserContextOptions, type Locator, type Page, chromium } from "playwright-core";
+import { chromium } from "playwright-core";
+import type { Browser, BrowserContext, BrowserContextOptions, Locator, Page } from "playwright-core";
 
 /** Generous, because tests share the machine with many others. */
 const TIMEOUT_MS = 120_000;
@@ -26,7 +27,12 @@ export interface Session {
 }
 
 export async function open(browser: Browser, url: string, options: BrowserContextOptions = DESKTOP): Promise<Session> {
-  const page = await browser.newPage({ reducedMotion: "reduce", ...options });
+  return openTab(await browser.newContext({ reducedMotion: "reduce", ...options }), url);
+}
+
+/** Opens a page that shares its storage with the other pages of `context`. */
+export async function openTab(context: BrowserContext, url: string): Promise<Session> {
+  const page = await context.newPage();
   page.setDefaultTimeout(TIMEOUT_MS);
   const violations: string[] = [];
   page.on("pageerror", (error) => violations.push(`exception: ${error.stack}`));

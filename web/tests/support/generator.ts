@@ -65,6 +65,7 @@ export function attach(topology: Topology, name: string, host: Host, network: Ne
     mac,
     mdns_names: [],
     stopped: false,
+    not_ready: false,
     urls: [],
     floating_ips: [],
     bandwidth: network.bandwidth,

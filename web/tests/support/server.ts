@@ -31,6 +31,9 @@ export class GeneratedServer {
   failure: number | undefined;
   /** Whether even the topology needs the token, as on an address other than loopback. */
   requiresToken = false;
+  token = TOKEN;
+  /** The `explain` requests that have arrived. */
+  readonly explained: ExplainRequest[] = [];
   /** The IDs of the endpoints that have no traffic. */
   readonly idle = new Set<string>();
   private readonly started = Date.now();
@@ -57,7 +60,9 @@ export class GeneratedServer {
       return response.writeHead(file ? 200 : 404, { "Content-Type": TYPES[extname(name)] ?? "text/plain" }).end(file);
     }
     const { authorization, "if-none-match": cached } = request.headers;
-    const isAllowed = authorization ? authorization === `Bearer ${TOKEN}` : name !== "explain" && !this.requiresToken;
+    const isAllowed = authorization
+      ? authorization === `Bearer ${this.token}`
+      : name !== "explain" && !this.requiresToken;
     const failure = this.failure ?? (isAllowed ? undefined : 401);
     if (failure) return response.writeHead(failure).end(JSON.stringify({ error: `status ${failure}`, hint: null }));
     const body = JSON.stringify(await this.document(name, request));
@@ -68,7 +73,8 @@ export class GeneratedServer {
   private async document(name: string, request: IncomingMessage) {
     if (name === "stats") return generateStats(this.topology, Date.now() - this.started, this.idle);
     if (name === "topology") return { ...this.topology, redacted: !request.headers.authorization };
-    const { source, destination } = (await json(request)) as ExplainRequest;
-    return generateReport(this.topology, source, destination);
+    const question = (await json(request)) as ExplainRequest;
+    this.explained.push(question);
+    return generateReport(this.topology, question.source, question.destination);
   }
 }

@@ -98,6 +98,7 @@ const USERS: &[(Need, &[&str])] = &[
             "upgrade::definitions::",
             "vm::demo::",
             "vm::docker::",
+            "web::page::services_",
         ],
     ),
     (Need::Package, &["bystander::", "docs::", "kernel_reboot::", "lifecycle::", "package::"]),

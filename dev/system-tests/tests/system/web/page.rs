@@ -7,6 +7,8 @@ use std::process::{Child, Stdio};
 use testkit::{DnsServer, Host, StoreServer, WebServer, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::docker::DockerHost;
+use crate::fixtures::dual_stack::DualStackLan;
 
 /// Starts `web/tests/SCRIPT.ts` on `host`, from which the browser cannot reach the internet.
 fn spawn(host: &Host, script: &str, arguments: &[&str]) -> Child {
@@ -24,6 +26,17 @@ fn assert_passes(script: Child) {
     assert!(output.status.success(), "{}\n{}", output.status, String::from_utf8_lossy(&output.stdout));
 }
 
+/// Calls `make` for each change that `script` requests, and asserts that the script passes.
+fn serve(mut script: Child, mut make: impl FnMut(&str)) {
+    let mut replies = script.stdin.take().unwrap();
+    for request in BufReader::new(script.stdout.take().unwrap()).lines() {
+        make(&request.unwrap());
+        writeln!(replies, "done").unwrap();
+    }
+    drop(replies);
+    assert_passes(script);
+}
+
 #[test]
 fn modules_pass_their_unit_tests() {
     assert_passes(spawn(&Host::new("browser").unwrap(), "unit", &[]));
@@ -32,6 +45,27 @@ fn modules_pass_their_unit_tests() {
 #[test]
 fn handles_a_large_cluster_and_a_phone() {
     assert_passes(spawn(&Host::new("browser").unwrap(), "generated", &[]));
+}
+
+#[test]
+fn shows_only_what_is_known_and_keeps_the_users_place() {
+    assert_passes(spawn(&Host::new("browser").unwrap(), "state", &[]));
+}
+
+#[test]
+fn services_have_the_states_that_docker_reports() {
+    let lan = DualStackLan::new();
+    let node = DockerHost::start(&lan.host);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+    node.ok("network create -o parent=eth0 -o dhcp=true -o mdns=true -o host_access=true lan");
+    node.docker("network create -d trunkline-macvlan --ipam-driver trunkline -o network=lan lan");
+    node.docker("run -d --stop-timeout 0 --name wiki -p 8080:80 busybox httpd -f");
+    node.ok("expose wiki");
+    node.start_container("--stop-timeout 0 --network lan", "music");
+    node.start_container("--stop-timeout 0 --network lan --health-cmd false --health-interval 1s", "photos");
+
+    let server = WebServer::start(&node.daemon, &[]).unwrap();
+    serve(spawn(&lan.host, "services", &[server.url()]), |arguments| drop(node.docker(arguments)));
 }
 
 #[test]
@@ -49,25 +83,18 @@ fn follows_attach_detach_host_loss_and_store_outage() {
     cluster.converge("net", 2);
 
     let server = WebServer::start(&cluster.daemons[0], &[]).unwrap();
-    let mut script = spawn(&underlay.hosts[0], "cluster", &[server.url()]);
-    let mut replies = script.stdin.take().unwrap();
-    for request in BufReader::new(script.stdout.take().unwrap()).lines() {
-        match request.unwrap().as_str() {
-            "attach" => {
-                let line = "run -d --net net --ip 10.9.0.50 --mac-address 02:00:00:00:00:50 --name late sleep 3600";
-                until!(cluster.cli(1, line).success());
-            }
-            "detach" => drop(cluster.ok(1, "rm -f late")),
-            "disconnect the host" => underlay.connect(1, false),
-            "reconnect the host" => underlay.connect(1, true),
-            "stop the store" => etcd.members[0].stop().unwrap(),
-            "start the store" => etcd.members[0].launch().unwrap(),
-            "stop the daemon" => assert!(cluster.daemons[0].stop().unwrap().success()),
-            "start the daemon" => cluster.daemons[0].launch().unwrap(),
-            other => panic!("unknown request {other:?}"),
+    serve(spawn(&underlay.hosts[0], "cluster", &[server.url()]), |request| match request {
+        "attach" => {
+            let line = "run -d --net net --ip 10.9.0.50 --mac-address 02:00:00:00:00:50 --name late sleep 3600";
+            until!(cluster.cli(1, line).success());
         }
-        writeln!(replies, "done").unwrap();
-    }
-    drop(replies);
-    assert_passes(script);
+        "detach" => drop(cluster.ok(1, "rm -f late")),
+        "disconnect the host" => underlay.connect(1, false),
+        "reconnect the host" => underlay.connect(1, true),
+        "stop the store" => etcd.members[0].stop().unwrap(),
+        "start the store" => etcd.members[0].launch().unwrap(),
+        "stop the daemon" => assert!(cluster.daemons[0].stop().unwrap().success()),
+        "start the daemon" => cluster.daemons[0].launch().unwrap(),
+        other => panic!("unknown request {other:?}"),
+    });
 }

@@ -1,0 +1,18 @@
+import { Search } from "lucide-react";
+import { navigate, useRoute } from "../state/route";
+
+/** The field that filters a table. Only its first character adds an entry to the browser's history. */
+export function Filter() {
+  const filter = useRoute((route) => route.filter);
+  return (
+    <label className="field filter">
+      <Search />
+      <input
+        aria-label="Filter"
+        placeholder="Filter"
+        value={filter}
+        onChange={(event) => navigate({ filter: event.target.value }, { replace: filter !== "" })}
+      />
+    </label>
+  );
+}

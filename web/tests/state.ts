@@ -1,0 +1,227 @@
+/** Checks, against generated data, that the page shows only what it knows and keeps the user's place. */
+
+import assert from "node:assert/strict";
+import type { Page } from "playwright-core";
+import type { Topology } from "../src/api/topology";
+import { gone, launch, open, openTab, partsOf, shown, until } from "./support/browser";
+import { attach, generateServer, generateTopology } from "./support/generator";
+import { GeneratedServer, TOKEN } from "./support/server";
+import { step } from "./support/steps";
+
+const REJECTED = "is wrong or has been replaced";
+
+const browser = await launch();
+
+type Scene = ReturnType<typeof partsOf> & { page: Page; server: GeneratedServer; url: string };
+
+/** Runs a step with its own server and browser storage. */
+async function scenario(name: string, topology: Topology, fragment: string, body: (scene: Scene) => Promise<void>) {
+  const server = new GeneratedServer(topology);
+  const url = await server.listen();
+  const session = await open(browser, url + fragment);
+  await step(session, name, () => body({ ...partsOf(session.page), page: session.page, server, url }));
+  await session.page.context().close();
+  server.close();
+}
+
+const signedIn = (name: string, body: (scene: Scene) => Promise<void>, topology = generateTopology(3, 12)) =>
+  scenario(name, topology, `#token=${TOKEN}`, body);
+
+const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
+const tab = (page: Page, name: string) => page.getByRole("navigation", { name: "Views" }).getByRole("link", { name });
+const rows = (page: Page) => page.locator("tbody tr td:first-child").allTextContents();
+
+/** Waits until the page has drawn the response of a later poll. */
+async function nextPoll({ server, page }: Scene) {
+  const host = server.topology.hosts[0]!;
+  host.name += "x";
+  await shown(page.getByText(host.name));
+}
+
+await scenario("signed out, other hosts are unknown", generateTopology(2, 2), "", async (scene) => {
+  const { server, page, panel, stop, section } = scene;
+  await stop("Container grafana-1").click();
+  await shown(stop("Host host2, Unknown"));
+  assert.equal(await panel.getByText("not responding").count(), 0);
+  const finding = { code: "link_down", object: "host", name: "host1", hint: null, reported_by: [] };
+  server.topology.hosts[0]!.findings.push({ ...finding, problem: "run with sudo for details" });
+  await stop("Host host1, Degraded").click();
+  assert.equal(await panel.getByText("sudo").count(), 0);
+  await section("Problems").getByRole("button", { name: "Unlock" }).click();
+  await shown(page.getByRole("dialog", { name: "Unlock" }));
+});
+
+await signedIn("the port is used or refused, but never ignored", async ({ server, explain }) => {
+  const sent = () => server.explained.splice(0).map(({ destination }) => destination);
+  for (const [to, port, expected] of [
+    ["http://redis-1/login", "8080", "http://redis-1:8080/login"],
+    ["redis-1", "6379/TCP", "redis-1:6379/tcp"],
+    ["redis-1:80", "80", "redis-1:80"],
+    ["fd00:10::2", "53/udp", "[fd00:10::2]:53/udp"],
+  ] as const) {
+    await shown((await explain("api-1", to, port)).getByText("Unreachable"));
+    assert.deepEqual(sent(), [expected]);
+  }
+  for (const [to, port, expected] of [
+    ["redis-1:80", "6379", "two ports"],
+    ["http://redis-1:80", "8080", "two ports"],
+    ["http://redis-1", "53/udp", "TCP port"],
+    ["redis-1", "637o", "from 1 to 65535"],
+  ] as const) {
+    await shown((await explain("api-1", to, port)).getByText(expected));
+    assert.deepEqual(sent(), []);
+  }
+});
+
+await signedIn("a result belongs to the form above it", async ({ page, panel, map, explain }) => {
+  const port = panel.getByRole("textbox", { name: "Port" });
+  const swap = () => button(page, "Swap source and destination").click();
+  for (const change of [swap, () => port.fill("81"), () => panel.getByLabel("IPv6").check()]) {
+    const verdict = await explain("api-1", "redis-1", "80");
+    await change();
+    await gone(verdict);
+    await gone(map.getByText("Fails here"));
+  }
+  await button(page, "Run").click();
+  await shown(panel.getByRole("alert"));
+  await page.keyboard.press("Escape");
+  await page.goBack();
+  await shown(panel.getByRole("alert"));
+  assert(await panel.getByLabel("IPv6").isChecked());
+
+  // The response to an earlier form arrives late.
+  await page.route("**/api/explain", (route) => swap().then(() => route.continue()), { times: 1 });
+  await Promise.all([page.waitForEvent("requestfinished", (it) => it.method() === "POST"), port.press("Enter")]);
+  await page.waitForResponse(/api\/topology/);
+  assert.equal(await panel.getByRole("alert").count(), 0);
+
+  await port.fill("");
+  await panel.getByRole("combobox", { name: "To", exact: true }).fill("http://api-1:8080/x");
+  await swap();
+  const fields = await panel.locator(".field input").all();
+  assert.deepEqual(await Promise.all(fields.map((field) => field.inputValue())), ["api-1", "redis-1", "8080"]);
+});
+
+await signedIn("a count is the same in every view", async ({ server: { topology }, page, panel }) => {
+  const [host, iot] = [topology.hosts[0]!, topology.networks[2]!];
+  const subnet = { ...iot.subnets[0]!, prefix: "10.5.0.0/28", gateway: null, in_use: 2, available: 14, reserved: [] };
+  const small = { ...iot, id: "small", name: "small", parent: "eth1", hosts: [], subnets: [subnet] };
+  topology.networks.push(small);
+  attach(topology, "second endpoint", host, small).name = "api-1";
+  // The allocator counts an address as free if it only remembers the container that had it.
+  Object.assign(subnet, { reserved: [{ address: "10.5.0.9", purpose: "removed", name: "old", host: host.id }] });
+  await tab(page, "Addresses").click();
+  await page.getByRole("link", { name: "1 used, 13 free" }).click();
+  await shown(page.getByRole("button", { name: /^10\.5\.0\.9: .*for old/ }));
+  assert.equal(await page.locator("button.cell.free").count(), 13);
+  await shown(button(page, "10.5.0.10: Free"));
+  subnet.available--;
+  await shown(page.getByText("It skips 1 of those that look free"));
+  await shown(button(page, "10.5.0.10: Free or reserved"));
+  await tab(page, "List").click();
+  await shown(button(page, "Containers 12"));
+  assert.equal(await panel.locator(".totals dd").last().textContent(), "12");
+});
+
+await scenario("a wrong link's message stays", generateTopology(2, 2), "#token=0123", async (scene) => {
+  const { page, notices } = scene;
+  await shown(notices.getByText("Limited view"));
+  await nextPoll(scene);
+  assert(await notices.getByText(REJECTED).isVisible());
+  await button(page, "Dismiss").click();
+  await gone(page.getByText(REJECTED));
+});
+
+await signedIn("a wrong link does not replace a good token", async (scene) => {
+  const { page, notices, url } = scene;
+  for (const token of ["0123", "not.a.token"]) {
+    await shown(button(page, "Sign out"));
+    await page.goto(`${url}#token=${token}`);
+    await shown(page.getByText(REJECTED));
+    await nextPoll(scene);
+    assert(await notices.getByText(REJECTED).isVisible());
+    await page.reload();
+  }
+  await shown(button(page, "Sign out"));
+});
+
+await signedIn("a replaced token is reported in every tab, and its results are discarded", async (scene) => {
+  const { server, page, notices, explain } = scene;
+  await explain("api-1", "redis-1");
+  const other = (await openTab(page.context(), scene.url)).page;
+  await shown(button(other, "Sign out"));
+  server.token = "fedcba";
+  await shown(notices.getByText("Limited view"));
+  await nextPoll(scene);
+  assert.equal(await page.locator(".trace").count(), 0);
+  for (const each of [page, other]) await shown(each.getByText(REJECTED));
+  await notices.getByRole("button", { name: "Unlock" }).click();
+  await page.getByLabel("Token", { exact: true }).fill(server.token);
+  await page.keyboard.press("Enter");
+  for (const each of [page, other]) {
+    await shown(button(each, "Sign out"));
+    await gone(each.getByText(REJECTED));
+  }
+});
+
+await signedIn("signing out clears every tab", async ({ page, map, notices, explain, url }) => {
+  await explain("api-1", "redis-1");
+  await shown(map.getByText("Fails here"));
+  await button((await openTab(page.context(), url)).page, "Sign out").click();
+  await shown(notices.getByText("Limited view"));
+  assert.equal(await page.locator(".trace").count(), 0);
+});
+
+await signedIn("a copied link and Back restore the table, its sort and its filter", async ({ page, title }) => {
+  await tab(page, "List").click();
+  await page.getByRole("link", { name: "redis-1" }).first().click();
+  await button(page, "Hosts 3").click();
+  await page.getByLabel("Filter").pressSequentially("host 10.0.");
+  await button(page, "Name").dblclick();
+  await page.getByRole("table").getByRole("link", { name: "host2" }).click();
+  const copy = (await openTab(page.context(), page.url())).page;
+  await shown(partsOf(copy).title("host2"));
+  assert.deepEqual(await rows(copy), ["host3", "host2", "host1"]);
+  assert.equal(await copy.getByLabel("Filter").inputValue(), "host 10.0.");
+  // One step for the selection, two for the sort, one for the whole filter and one for the table.
+  for (let steps = 0; steps < 5; steps++) await page.goBack();
+  await shown(page.getByRole("table", { name: "Containers" }));
+  await shown(title("redis-1"));
+});
+
+await signedIn("the address map keeps its subnet", async ({ page, stop }) => {
+  const subnet = (of: Page, prefix: string) => of.getByRole("region", { name: `Address map of ${prefix}` });
+  await stop("Network lan").click();
+  await tab(page, "Addresses").click();
+  await shown(subnet(page, "192.168.0.0/22"));
+  await page.keyboard.press("Escape");
+  await shown(subnet((await openTab(page.context(), page.url())).page, "192.168.0.0/22"));
+  await page.getByText("10.10.0.0/16").click();
+  for (const name of ["List", "Addresses"]) await tab(page, name).click();
+  await shown(subnet(page, "10.10.0.0/16"));
+});
+
+await scenario("the services keep their filter and sort", generateServer(30), "", async ({ page, server, title }) => {
+  await page.getByLabel("Filter").fill("redis");
+  await button(page, "Service").dblclick();
+  await page.reload();
+  await shown(page.getByRole("table"));
+  assert.deepEqual(await rows(page), ["redis-24", "redis-14", "redis-4"]);
+  await page.getByLabel("Filter").fill("192.168.0.2/22");
+  await until(async () => (await rows(page)).join() === "grafana-1");
+  server.topology.services[0]!.state = "unknown";
+  await shown(title("1 service in an unknown state"));
+});
+
+await signedIn("small screens have room for the top bar and the verdict", async ({ page, explain, notices }) => {
+  await page.setViewportSize({ width: 720, height: 360 });
+  const heading = (await explain("api-1", "redis-1")).getByRole("heading", { level: 3 });
+  const [verdict, tabs] = [await heading.boundingBox(), await tab(page, "Map").boundingBox()];
+  assert(verdict!.y + verdict!.height <= tabs!.y, "the verdict is behind the tabs");
+  await page.setViewportSize({ width: 320, height: 600 });
+  await button(page, "Sign out").click();
+  await shown(notices.getByText("Limited view"));
+  assert.equal(await page.locator(".top-bar").evaluate((bar) => bar.scrollWidth), 320);
+});
+
+await browser.close();
