@@ -41,7 +41,7 @@ pub(crate) fn key(name: &str) -> String {
 }
 
 pub(crate) fn single(protocol: PortProtocol, port: u16) -> PublishedPorts {
-    PublishedPorts { address: None, host: port, endpoint: port, count: 1, protocol }
+    PublishedPorts { address: None, host: port, endpoint: port, count: 1, protocol, ipv4_wildcard: false }
 }
 
 impl Listener {

@@ -91,7 +91,7 @@ fn forwards(published: &[PublishedPorts], web: Option<WebPort>) -> Vec<Forward> 
 }
 
 fn forward(port: u16, ports: &PublishedPorts) -> Forward {
-    let PublishedPorts { address, host, endpoint, count, protocol } = *ports;
+    let PublishedPorts { address, host, endpoint, count, protocol, .. } = *ports;
     let host_address = match address {
         Some(IpAddr::V4(address)) => Some(address),
         _ => None,

@@ -72,6 +72,7 @@ impl Forward {
             endpoint: self.service_port,
             count: self.count,
             protocol: self.protocol,
+            ipv4_wildcard: false,
         }
     }
 }

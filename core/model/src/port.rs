@@ -41,6 +41,10 @@ pub struct PublishedPorts {
     /// Transport protocol.
     #[serde(default)]
     pub protocol: PortProtocol,
+    /// Whether the mapping names `0.0.0.0`, which keeps the internet from reaching a macvlan or ipvlan container.
+    // Earlier versions would take that `address` for one of the host's, and close the port on the LAN.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ipv4_wildcard: bool,
 }
 
 /// The container's port for each published port that differs from it.
@@ -92,20 +96,25 @@ impl PortProtocol {
 
 impl PublishedPorts {
     /// Maps `count` consecutive ports. Returns `None` if `count` is 0 or either range is not within 1 to 65535.
+    ///
+    /// An unspecified `address` stands for all addresses.
     pub fn new(address: Option<IpAddr>, host: u16, endpoint: u16, count: u16, protocol: PortProtocol) -> Option<Self> {
         let last_offset = count.checked_sub(1)?;
         let fits = |first: u16| first > 0 && first.checked_add(last_offset).is_some();
         if !fits(host) || !fits(endpoint) {
             return None;
         }
-        Some(Self { address, host, endpoint, count, protocol })
+
+        let ipv4_wildcard = address.is_some_and(|address| address.is_ipv4() && address.is_unspecified());
+        let address = address.filter(|address| !address.is_unspecified());
+        Some(Self { address, host, endpoint, count, protocol, ipv4_wildcard })
     }
 
-    /// Maps one port as a runtime describes it. An empty or unspecified `address` stands for all addresses. Returns
-    /// `None` if `address` is invalid or a port is 0.
+    /// Maps one port as a runtime describes it. An empty `address` stands for all addresses. Returns `None` if
+    /// `address` is invalid or a port is 0.
     pub fn single(address: &str, host: u16, endpoint: u16, protocol: PortProtocol) -> Option<Self> {
         let address: Option<IpAddr> = if address.is_empty() { None } else { Some(address.parse().ok()?) };
-        Self::new(address.filter(|address| !address.is_unspecified()), host, endpoint, 1, protocol)
+        Self::new(address, host, endpoint, 1, protocol)
     }
 
     /// Works like [`Self::single`] for Docker, where a `host` port of 0 stands for a random one.
@@ -120,8 +129,8 @@ impl PublishedPorts {
 
     /// Sorts `all`, removes duplicates, and joins consecutive ports into ranges.
     pub fn merged(mut all: Vec<Self>) -> Vec<Self> {
-        all.sort_by_key(|ports| (ports.protocol, ports.address, ports.host, ports.endpoint));
-        all.dedup();
+        all.sort_by_key(|ports| (ports.protocol, ports.address, ports.host, ports.endpoint, ports.ipv4_wildcard));
+        all.dedup_by_key(|ports| ports.for_both_families());
 
         let mut merged: Vec<Self> = Vec::new();
         for next in all {
@@ -133,8 +142,14 @@ impl PublishedPorts {
         merged
     }
 
+    /// Returns the same mapping without [`Self::ipv4_wildcard`].
+    #[must_use]
+    pub fn for_both_families(self) -> Self {
+        Self { ipv4_wildcard: false, ..self }
+    }
+
     fn is_continued_by(&self, next: &Self) -> bool {
-        (self.protocol, self.address) == (next.protocol, next.address)
+        (self.protocol, self.address, self.ipv4_wildcard) == (next.protocol, next.address, next.ipv4_wildcard)
             && self.host.checked_add(self.count) == Some(next.host)
             && self.endpoint.checked_add(self.count) == Some(next.endpoint)
     }
@@ -243,7 +258,6 @@ fn parse_mapping(text: &str) -> Option<PublishedPorts> {
         return None;
     }
 
-    let address = address.filter(|address| !address.is_unspecified());
     let protocol = protocol.parse().ok()?;
     PublishedPorts::new(address, host, endpoint, count, protocol)
 }
@@ -279,7 +293,7 @@ mod tests {
         ] {
             let ports: PublishedPorts = text.parse().unwrap();
             assert_eq!(ports.to_string(), shown);
-            assert_eq!(shown.parse::<PublishedPorts>().unwrap(), ports);
+            assert_eq!(shown.parse::<PublishedPorts>().unwrap(), ports.for_both_families());
         }
         for text in ["80", "0:80", "80:0", "8000-8001:80", "8001-8000:81-80", "eth0:80:80", "80:80/icmp", "", ":80"] {
             assert!(text.parse::<PublishedPorts>().is_err(), "{text:?}");
@@ -295,6 +309,12 @@ mod tests {
         let all = parse_all("81:91 80:90 80:90 82:93 82:92/udp 127.0.0.1:83:94 65535:1 65534:65535");
         let expected = "80-81:90-91 82:93 65534:65535 65535:1 127.0.0.1:83:94 82:92/udp";
         assert_eq!(PublishedPorts::merged(all), parse_all(expected));
+    }
+
+    #[test]
+    fn ipv4_wildcard_is_merged_only_with_its_like() {
+        let all = parse_all("0.0.0.0:80:80 [::]:80:80 0.0.0.0:81:81 0.0.0.0:82:82 83:83");
+        assert_eq!(PublishedPorts::merged(all), parse_all("80:80 0.0.0.0:81-82:81-82 83:83"));
     }
 
     #[test]

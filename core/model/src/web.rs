@@ -85,7 +85,8 @@ impl WebPort {
     /// Returns the mapping from port 80 or 443.
     pub fn mapping(self) -> PublishedPorts {
         let host = self.scheme.default_port();
-        PublishedPorts { address: None, host, endpoint: self.port, count: 1, protocol: PortProtocol::Tcp }
+        let protocol = PortProtocol::Tcp;
+        PublishedPorts { address: None, host, endpoint: self.port, count: 1, protocol, ipv4_wildcard: false }
     }
 }
 

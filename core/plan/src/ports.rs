@@ -21,14 +21,12 @@ const MAX_PREFIXES: usize = 256;
 pub struct Exposure {
     /// See [`on_own_addresses`].
     pub published: Vec<PublishedPorts>,
-    /// See [`lan_only_mapping`].
-    pub lan_only_mapping: Option<PublishedPorts>,
+    /// See [`open_to_internet`].
+    pub internet: Option<Vec<PublishedPorts>>,
     /// See [`private`].
     pub private: Vec<(PortProtocol, RangeInclusive<u16>)>,
     /// The addresses of the other containers in its Compose project, for which the private ports are meant.
     pub project: BTreeSet<IpAddr>,
-    /// Whether the internet reaches only the published ports, because the router can give it a public IPv6 address.
-    pub filters_internet: bool,
     /// The network's IPv6 subnets.
     pub subnets: Vec<IpNet>,
     /// Whether it must not route between this network and its others.
@@ -46,10 +44,9 @@ impl Exposure {
         let has_runtime = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime != Runtime::Cni);
         Self {
             published: on_own_addresses(network, endpoint),
-            lan_only_mapping: lan_only_mapping(endpoint),
+            internet: open_to_internet(network, endpoint),
             private: private(network, endpoint),
             project: BTreeSet::new(),
-            filters_internet: network.settings.accept_ra && is_supported(network),
             subnets: network.subnets.iter().filter(|subnet| subnet.is_ipv6()).map(|subnet| subnet.prefix).collect(),
             blocks_routing: has_runtime && !endpoint.container.net_admin,
         }
@@ -121,18 +118,29 @@ fn mappings(endpoint: &Endpoint) -> Vec<PublishedPorts> {
     }
 
     let web = endpoint.web_port().map(WebPort::mapping);
-    web.into_iter().chain(endpoint.published.iter().copied().filter(|ports| Some(*ports) != web)).collect()
+    let published = endpoint.published.iter().map(|ports| ports.for_both_families());
+    web.into_iter().chain(published.filter(|ports| Some(*ports) != web)).collect()
 }
 
-/// Returns the mapping of a web port that the container has kept from `trunkline expose`, unless its own settings ask
-/// for the same mapping.
+/// Returns the only ports that the internet reaches, if the router can give the endpoint a public IPv6 address.
 ///
-/// An exposed address has no IPv6, so that URL was only for the LAN. If the mapping counted as published, moving a
-/// service to the network would open its page to the internet.
-pub fn lan_only_mapping(endpoint: &Endpoint) -> Option<PublishedPorts> {
-    let web = endpoint.web_port()?;
-    let is_requested = endpoint.configured_web_port() == Some(web) || endpoint.published.contains(&web.mapping());
-    if is_requested { None } else { Some(web.mapping()) }
+/// These are the ports that the user has published for IPv6. A web port is for the LAN.
+pub fn open_to_internet(network: &Network, endpoint: &Endpoint) -> Option<Vec<PublishedPorts>> {
+    if !network.settings.accept_ra || !is_supported(network) {
+        return None;
+    }
+
+    let map = PortMap::new(&on_own_addresses(network, endpoint));
+    let mut open = Vec::new();
+    for ports in &endpoint.published {
+        if ports.ipv4_wildcard || ports.address.is_some_and(|named| named.is_ipv4()) || is_for_host(endpoint, ports) {
+            continue;
+        }
+        // If another mapping takes precedence, opening the port would lead the internet to that one's target.
+        let singles = PublishedPorts { address: None, ..*ports }.singles();
+        open.extend(singles.filter(|single| map.target(single.protocol, single.host) == single.endpoint));
+    }
+    Some(PublishedPorts::merged(open))
 }
 
 /// Returns the container's port to which its URL leads, if it has one without a port number.
@@ -160,9 +168,10 @@ pub fn private(network: &Network, endpoint: &Endpoint) -> Vec<(PortProtocol, Ran
     if !is_supported(network) {
         return Vec::new();
     }
-    let mut requested = mappings(endpoint);
-    let kept = lan_only_mapping(endpoint);
-    requested.retain(|ports| Some(*ports) != kept);
+    // A web port that the container has only kept from `trunkline expose` opens nothing that the user has closed.
+    let web = endpoint.web_port().filter(|web| endpoint.configured_web_port() == Some(*web));
+    let mut requested = endpoint.published.clone();
+    requested.extend(web.map(WebPort::mapping));
     outside_of(&Vec::from_iter(endpoint.ep_iface.addresses()), &requested)
 }
 

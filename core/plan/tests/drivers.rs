@@ -45,7 +45,9 @@ fn web_port_kept_from_expose_opens_nothing_that_the_user_left_closed() {
         (None, "8096:8096", false, false),
         (None, "127.0.0.1:8096:8096", false, true),
         (None, "80:8096", true, false),
-        (Some(8096), "", true, false),
+        (Some(8096), "", false, false),
+        (Some(8096), "127.0.0.1:8096:8096", false, false),
+        (None, "0.0.0.0:80:8096 127.0.0.1:8096:8096", false, false),
     ] {
         let mut moved = endpoint(&network, Some("192.168.1.20/24"), None);
         moved.given_web_port = Some(model::web::WebPort { port: 8096, scheme: model::web::Scheme::Http });

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use model::view::{EndpointView, Finding, NetworkView};
-use model::{EndpointId, PortProtocol, Subject, mdns};
+use model::{EndpointId, PortProtocol, PublishedPorts, Subject, mdns};
 use serde::{Deserialize, Serialize};
 
 use crate::{report, urls};
@@ -117,7 +117,7 @@ impl Service {
             lan_name: view.mdns_names.first().cloned(),
             url,
             address: view.ips().next(),
-            open: open_ports(network, view),
+            open: open_ports(view),
         }
     }
 }
@@ -142,20 +142,18 @@ fn is_reachable(view: &EndpointView, listener: &SocketAddr) -> bool {
 }
 
 /// Summarizes the rules of `plan::ports`.
-fn open_ports(network: &NetworkView, view: &EndpointView) -> Vec<OpenPorts> {
+fn open_ports(view: &EndpointView) -> Vec<OpenPorts> {
     let has_policy = view.policy.as_ref().is_some_and(|policy| policy.ingress);
     let lan = if has_policy { Audience::Policy } else { Audience::Lan };
-    let requested = view.published.iter().filter(|ports| Some(**ports) != view.lan_only_mapping);
-    let published: Vec<_> = requested.map(|ports| (ports.protocol, ports.host_ports())).collect();
     if view.exposed.is_some() {
-        return vec![OpenPorts { to: lan, ports: list(&published) }];
+        return vec![OpenPorts { to: lan, ports: list_mappings(&view.published) }];
     }
 
     let private = list(&view.private_ports);
     let others = if private.is_empty() { "all".to_owned() } else { format!("all but {private}") };
     let mut open = vec![OpenPorts { to: lan, ports: others.clone() }];
     if !has_policy && view.ips().any(is_public_ipv6) {
-        let ports = if network.settings.accept_ra { list(&published) } else { others };
+        let ports = view.internet_ports.as_deref().map_or(others, list_mappings);
         open.push(OpenPorts { to: Audience::Internet, ports });
     }
     open.push(OpenPorts { to: Audience::Project, ports: private });
@@ -166,6 +164,10 @@ fn open_ports(network: &NetworkView, view: &EndpointView) -> Vec<OpenPorts> {
 /// Returns whether `address` is in 2000::/3, from which all global unicast addresses are allocated.
 fn is_public_ipv6(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.segments()[0] & 0xe000 == 0x2000)
+}
+
+fn list_mappings(published: &[PublishedPorts]) -> String {
+    list(&Vec::from_iter(published.iter().map(|ports| (ports.protocol, ports.host_ports()))))
 }
 
 fn list(ranges: &[(PortProtocol, RangeInclusive<u16>)]) -> String {

@@ -297,7 +297,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         mtu: link.map(|l| l.mtu),
         bandwidth: endpoint.options.bandwidth.effective(network.settings.bandwidth),
         published,
-        lan_only_mapping: plan::ports::lan_only_mapping(endpoint),
+        internet_ports: plan::ports::open_to_internet(network, endpoint),
         private_ports: plan::ports::private(network, endpoint),
         egress: egress_view(network, endpoint),
         policy: None,

@@ -347,7 +347,8 @@ mod tests {
         // containerd capitalizes the keys.
         let valid = r#"{"HostPort": 53, "ContainerPort": 5353, "Protocol": "UDP", "HostIP": ""},
             {"hostPort": 80, "containerPort": 8080, "hostIP": "0.0.0.0"}, {"containerPort": 9}"#;
-        assert_eq!(ports(valid).unwrap().publish, ["80:8080", "53:5353/udp"].map(|text| text.parse().unwrap()));
+        let expected = ["0.0.0.0:80:8080", "53:5353/udp"].map(|text| text.parse().unwrap());
+        assert_eq!(ports(valid).unwrap().publish, expected);
         for invalid in [r#"{"hostPort": 80}"#, r#"{"hostPort": 80, "containerPort": 80, "protocol": "icmp"}"#] {
             assert!(matches!(ports(invalid), Err(Error::Config(_))), "{invalid}");
         }

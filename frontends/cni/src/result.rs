@@ -291,7 +291,7 @@ pub(crate) mod tests {
             identity_unknown: false,
             exposed: None,
             web_port: None,
-            lan_only_mapping: None,
+            internet_ports: None,
             private_ports: Vec::new(),
             not_ready: false,
             has_web_port_option: false,

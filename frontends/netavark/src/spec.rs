@@ -348,13 +348,9 @@ fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
     let mut published = Vec::new();
     for mapping in attachment.port_mappings.iter().flatten() {
         let invalid = |reason: String| format!("failed to publish port {}: {reason}", mapping.host_port);
-        let address = match mapping.host_ip.as_str() {
+        let address: Option<IpAddr> = match mapping.host_ip.as_str() {
             "" => None,
-            text => {
-                let address: IpAddr =
-                    text.parse().map_err(|_| invalid(format!("{text:?} is not a valid IP address")))?;
-                if address.is_unspecified() { None } else { Some(address) }
-            }
+            text => Some(text.parse().map_err(|_| invalid(format!("{text:?} is not a valid IP address")))?),
         };
 
         let protocols = if mapping.protocol.is_empty() { "tcp" } else { &mapping.protocol };

@@ -48,7 +48,9 @@ pub(crate) fn closed(leg: &Leg<'_>) -> Option<Step> {
     let asked = leg.flow.destination.port();
     let publish = format!("To open it, publish it as \"{asked}:{port}{suffix}\", and recreate {name}");
     if block.location.contains(INTERNET_CHAIN) {
-        return Some(fail("to other networks over IPv6, because it is not published").with_fix(publish));
+        // Some runtimes, such as nerdctl, take a mapping without an address for one that names 0.0.0.0.
+        let fix = format!("To open it, publish it as \"[::]:{asked}:{port}{suffix}\", and recreate {name}");
+        return Some(fail("to other networks, because it is not published for IPv6").with_fix(fix));
     }
     if !block.location.contains(PRIVATE_CHAIN) {
         return None;

@@ -29,7 +29,7 @@ fn endpoint(n: u8) -> EndpointView {
         identity_unknown: false,
         exposed: None,
         web_port: None,
-        lan_only_mapping: None,
+        internet_ports: None,
         private_ports: Vec::new(),
         not_ready: false,
         has_web_port_option: false,

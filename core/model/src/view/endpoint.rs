@@ -98,9 +98,9 @@ pub struct EndpointView {
     /// Published ports: on the host for an overlay, and on the endpoint's own addresses for macvlan and ipvlan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
-    /// The entry of `published` that is not for the internet, because it only keeps a URL from `trunkline expose`.
+    /// The only ports that the internet reaches over IPv6. Null if the network does not filter the internet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lan_only_mapping: Option<PublishedPorts>,
+    pub internet_ports: Option<Vec<PublishedPorts>>,
     /// The container's ports that only its own project can reach, because they are published only on loopback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub private_ports: Vec<(PortProtocol, RangeInclusive<u16>)>,

@@ -29,7 +29,7 @@ pub fn name(tag: LinkTag) -> Text {
 /// Builds the table for the interface with `tag`, which is needed only if it translates or closes something.
 pub fn table(tag: LinkTag, exposure: &Exposure, surroundings: &Surroundings) -> Table {
     let map = PortMap::new(&exposure.published);
-    let has_filter = exposure.filters_internet || !exposure.private.is_empty();
+    let has_filter = exposure.internet.is_some() || !exposure.private.is_empty();
 
     let mut parts = Vec::new();
     if !map.is_empty() {
@@ -93,13 +93,13 @@ fn filter(exposure: &Exposure) -> Text {
     }
 
     let mut public = Vec::new();
-    for ports in exposure.published.iter().filter(|ports| Some(**ports) != exposure.lan_only_mapping) {
+    for ports in exposure.internet.iter().flatten() {
         let rule = Text::new("meta l4proto ${protocol} ct original proto-dst ${ports} accept");
         public.push(rule.with("protocol", ports.protocol).with("ports", ports.host_ports()));
     }
 
     Text::new(include_str!("ports_filter.nft"))
-        .when("if_internet", exposure.filters_internet)
+        .when("if_internet", exposure.internet.is_some())
         .with("subnets", exposure.subnets.clone())
         .with("private", Text::from_iter(private))
         .with("public", Text::from_iter(public))

@@ -75,6 +75,25 @@ fn internet_reaches_only_published_ports_if_the_router_assigns_addresses() {
 }
 
 #[test]
+fn internet_reaches_only_the_mappings_for_ipv6_that_take_effect() {
+    let network = network("macvlan", &[("accept_ra", "true")]);
+    for (web_port, mappings, expected) in [
+        (Some(8096), "", ""),
+        (Some(8096), "80:8096", "80:8096"),
+        (Some(8096), "0.0.0.0:80:8096", ""),
+        (Some(8096), "79-81:79-81", "79:79 81:81"),
+        (None, "0.0.0.0:53:53/udp 10.0.0.5:81:81 10.0.0.2:82:82 [::1]:83:83", ""),
+        (None, "0.0.0.0:80:81 [::]:80:81", "80:81"),
+        (None, "0.0.0.0:80:81 [::]:80:82", ""),
+    ] {
+        let mut endpoint = publishing(mappings);
+        endpoint.options.web_port = web_port;
+        let expected = publishing(expected).published;
+        assert_eq!(ports::open_to_internet(&network, &endpoint), Some(expected), "{web_port:?} {mappings}");
+    }
+}
+
+#[test]
 fn short_prefixes_and_those_of_other_interfaces_are_not_the_lan() {
     let mut own = link(TAG, "2001:db8:1::5/128");
     own.advertised.addresses = vec![parse("2001:db8:2::5/64")];

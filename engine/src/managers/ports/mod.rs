@@ -174,11 +174,11 @@ impl PortManager {
 
 /// Returns whether the endpoint can need a table, or may have one from before its runtime described it.
 fn may_have_table(network: &Network, endpoint: &Endpoint) -> bool {
-    let Exposure { filters_internet, blocks_routing, .. } = Exposure::of(network, endpoint);
+    let Exposure { internet, blocks_routing, .. } = Exposure::of(network, endpoint);
     let has_mappings =
         ports::is_supported(network) && (!endpoint.published.is_empty() || endpoint.web_port().is_some());
     let is_router = !network.settings.driver.is_overlay() && endpoint.container.net_admin;
-    endpoint.exposed.is_none() && (has_mappings || filters_internet || blocks_routing || is_router)
+    endpoint.exposed.is_none() && (has_mappings || internet.is_some() || blocks_routing || is_router)
 }
 
 /// Plans a local endpoint, together with the other networks of its container and the other containers of its project.

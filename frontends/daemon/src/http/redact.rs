@@ -130,7 +130,7 @@ impl Redact for EndpointView {
             bandwidth: self.bandwidth,
             // Any local user can connect to these ports, and `status` derives its URLs from them.
             published: self.published,
-            lan_only_mapping: self.lan_only_mapping,
+            internet_ports: self.internet_ports,
             private_ports: self.private_ports,
             egress: None,
             policy: None,

@@ -9,6 +9,7 @@ mod addresses;
 mod bandwidth;
 mod gateway;
 mod interface;
+mod internet;
 mod names;
 mod options;
 mod overlay;

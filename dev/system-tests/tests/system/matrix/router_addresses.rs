@@ -14,7 +14,7 @@ use testkit::{DhcpServer, Host, Port, until};
 use super::scene::ATTEMPT;
 use crate::fixtures::testbed::{Container, Driver, Runtime, Testbed};
 
-const PREFIX: &str = "2001:db8:1::/64";
+pub(super) const PREFIX: &str = "2001:db8:1::/64";
 
 /// A way in which a container can enable IPv6. Its sysctls are below `net.ipv6.conf`.
 struct Way {
@@ -98,13 +98,7 @@ struct Home<'a> {
 
 impl<'a> Home<'a> {
     fn new(bed: &'a Testbed<'a>) -> Self {
-        let internet = Host::new("internet").unwrap();
-        bed.router.wire("wan", &internet, "eth0").unwrap();
-        bed.router.add_address("eth0", "2001:db8:1::1/64").unwrap();
-        bed.router.add_address("wan", "2001:db8:ffff::1/64").unwrap();
-        internet.add_address("eth0", "2001:db8:ffff::2/64").unwrap();
-        internet.add_route("::/0", "2001:db8:ffff::1").unwrap();
-
+        let internet = add_internet(bed.router);
         let is_old_docker = bed.kind == Runtime::Docker && bed.runtime.reference_version() < 28;
         Self { bed, internet, is_old_docker }
     }
@@ -246,6 +240,17 @@ impl<'a> Home<'a> {
     }
 }
 
+/// Gives `router` an address in [`PREFIX`], and returns a client beyond it.
+pub(super) fn add_internet(router: &Host) -> Host {
+    let internet = Host::new("internet").unwrap();
+    router.wire("wan", &internet, "eth0").unwrap();
+    router.add_address("eth0", "2001:db8:1::1/64").unwrap();
+    router.add_address("wan", "2001:db8:ffff::1/64").unwrap();
+    internet.add_address("eth0", "2001:db8:ffff::2/64").unwrap();
+    internet.add_route("::/0", "2001:db8:ffff::1").unwrap();
+    internet
+}
+
 fn write_sysctls(container: &Container, sysctls: &[&str]) {
     for sysctl in sysctls {
         let (key, value) = sysctl.split_once('=').unwrap();
@@ -254,7 +259,7 @@ fn write_sysctls(container: &Container, sysctls: &[&str]) {
     }
 }
 
-fn address_from_router(container: &Container) -> Option<IpAddr> {
+pub(super) fn address_from_router(container: &Container) -> Option<IpAddr> {
     let prefix: IpNet = PREFIX.parse().unwrap();
     container.interface().addresses.iter().map(IpNet::addr).find(|address| prefix.contains(address))
 }

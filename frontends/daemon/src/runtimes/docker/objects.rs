@@ -131,7 +131,7 @@ impl ContainerDetails {
                 bindings.insert(target.clone(), actual.clone());
             }
         }
-        published_ports(&bindings)
+        ports_on_host(&bindings)
     }
 
     /// Returns the configured mappings, on the addresses to which Docker has really bound them. Its own settings or
@@ -151,11 +151,7 @@ impl ContainerDetails {
 
     /// Returns the ports that the runtime itself publishes on the host, or those that it is configured to.
     pub(super) fn host_ports(&self) -> Vec<PublishedPorts> {
-        if self.is_running() {
-            published_ports(&self.network_settings.ports)
-        } else {
-            self.host_config.published_ports()
-        }
+        ports_on_host(if self.is_running() { &self.network_settings.ports } else { &self.host_config.port_bindings })
     }
 
     /// Returns whether the container's health check passes, or `None` if it has none.
@@ -278,11 +274,16 @@ impl HostConfig {
 type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
 
 fn published_ports(map: &PortMap) -> Vec<PublishedPorts> {
-    let mut published = Vec::new();
-    for (target, bindings) in map {
-        published.extend(bindings.iter().flatten().filter_map(|binding| binding.to(target)));
-    }
-    PublishedPorts::merged(published)
+    PublishedPorts::merged(mappings(map).collect())
+}
+
+/// Ignores the address family, because a runtime reports `0.0.0.0` even for a mapping that names no address.
+fn ports_on_host(map: &PortMap) -> Vec<PublishedPorts> {
+    PublishedPorts::merged(mappings(map).map(PublishedPorts::for_both_families).collect())
+}
+
+fn mappings(map: &PortMap) -> impl Iterator<Item = PublishedPorts> {
+    map.iter().flat_map(|(target, bindings)| bindings.iter().flatten().filter_map(|binding| binding.to(target)))
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
