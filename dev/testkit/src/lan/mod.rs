@@ -10,7 +10,7 @@ const POOLS: [&str; 3] =
 
 /// A router, two hosts and a laptop on 192.168.1.0/24. The switch passes VLAN tags, so each `eth0` is also a trunk.
 pub struct Lan {
-    _dhcp: DhcpServer,
+    dhcp: DhcpServer,
     /// 192.168.1.1, which is the gateway, DHCP server and DNS server of the others.
     pub router: Host,
     /// 192.168.1.10.
@@ -38,7 +38,12 @@ impl Lan {
         let host1 = add_host("host1", &switch, "192.168.1.10/24")?;
         let host2 = add_host("host2", &switch, "192.168.1.11/24")?;
         let laptop = add_host("laptop", &switch, "192.168.1.20/24")?;
-        Ok(Self { _dhcp: start(&router)?, router, host1, host2, laptop, _switch: switch })
+        Ok(Self { dhcp: start(&router)?, router, host1, host2, laptop, _switch: switch })
+    }
+
+    /// Returns the contents of the router's lease file.
+    pub fn leases(&self) -> String {
+        self.dhcp.leases()
     }
 
     /// Configures the router as the README assumes: it has 192.168.VLAN.1 in each of [`Self::VLANS`], and routes

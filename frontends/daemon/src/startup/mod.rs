@@ -387,7 +387,7 @@ fn serve(
     }
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
 
-    let (exposer, exposing) = stop_on_error(&engine, crate::runtimes::expose::start(Arc::clone(&engine), config))?;
+    let (exposer, mut exposing) = stop_on_error(&engine, crate::runtimes::expose::start(Arc::clone(&engine), config))?;
     let base = App { docker: docker_names.clone(), ..App::new(engine.clone(), stopping) };
     let app = App { membership, managed: Some(managed.clone()), exposer: Some(exposer), metrics, ..base };
     stop_on_error(&engine, managed.cluster.start(&engine, routes::queries::Service(app.clone())))?;
@@ -400,6 +400,7 @@ fn serve(
     let serving = serve_until(exit, app, docker_names, stop, listeners, config);
     let outcome = heartbeat.while_serving(&engine, runtime.handle(), || runtime.block_on(serving));
 
+    exposing.release_if_uninstalling();
     managed.cluster.stop();
     drop((address_watch, gossip));
     engine.stop();

@@ -59,6 +59,17 @@ fn guide_works_and_nothing_depends_on_the_package() {
     assert!(!restarted.contains("hint: start Docker"), "{restarted}");
     opens(&laptop, "http://paperless.local", "Paperless");
 
+    // Removing the package returns the leases, and keeps the choices for the next installation.
+    host.ok("trunkline expose paperless --name papers && trunkline expose --undo wiki");
+    opens(&laptop, "http://papers.local", "Paperless");
+    assert!(lan.leases().contains("paper"), "{}", lan.leases());
+    let removal = host.ok("dpkg -r trunkline 2>&1");
+    assert!(!removal.contains("warning: interface"), "{removal}");
+    until!(!lan.leases().contains("paper"));
+    host.install_package();
+    opens(&laptop, "http://papers.local", "Paperless");
+    assert!(!host.ok("trunkline expose --all").contains("http://wiki.local"));
+
     host.ok("dpkg -P trunkline");
     assert!(!host.ok("ip link; ip rule; nft list tables").contains("expose"));
     opens(&laptop, "http://192.168.1.10:8000", "Paperless");

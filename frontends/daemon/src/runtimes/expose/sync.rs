@@ -3,10 +3,10 @@
 //! It acts only after a container has started, so it can neither delay nor fail a start. Each change runs in its own
 //! thread, because a DHCP server can take seconds to grant a lease.
 
-use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle, Scope};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use expose::{Change, HostSnapshot, Target};
 use model::ErrorCode;
@@ -20,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The most leases that are requested at once.
 const MAX_JOBS: usize = 16;
+/// The file that `packaging/hooks` creates in the run directory, before the removal of the package stops the daemon.
+const UNINSTALLING: &str = "uninstalling";
 
 /// The background thread, which stops when this value is dropped.
 pub(crate) struct Running {
@@ -27,8 +29,30 @@ pub(crate) struct Running {
     thread: Option<JoinHandle<()>>,
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
+impl Running {
+    /// Gives up all addresses if the package is being removed, because nothing would renew their leases. The choices
+    /// stay, so the next installation exposes the same services.
+    pub(crate) fn release_if_uninstalling(&mut self) {
+        if fs::remove_file(self.exposer.engine.run_dir().join(UNINSTALLING)).is_err() {
+            return;
+        }
+        self.stop();
+
+        let exposed = self.exposer.engine.exposed();
+        let mut choices = exposed.choices().unwrap_or_default();
+        let endpoints = exposed.endpoints();
+        choices.remember_containers(&endpoints);
+        for endpoint in &endpoints {
+            if let Err(error) = exposed.detach(&endpoint.id) {
+                tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to detach an exposed service");
+            }
+        }
+        for name in choices.containers.values() {
+            exposed.release(name);
+        }
+    }
+
+    fn stop(&mut self) {
         self.exposer.progress.lock().is_stopping = true;
         self.exposer.wake();
         if let Some(thread) = self.thread.take()
@@ -39,7 +63,16 @@ impl Drop for Running {
     }
 }
 
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
 pub(super) fn start(exposer: Arc<Exposer>) -> io::Result<Running> {
+    // The file is left over if the package was removed while the daemon was not running.
+    let _ = fs::remove_file(exposer.engine.run_dir().join(UNINSTALLING));
+
     let shared = Arc::clone(&exposer);
     let thread = thread::Builder::new().name("expose".into()).spawn(move || run(&shared))?;
     exposer.thread.get_or_init(|| thread.thread().clone());
