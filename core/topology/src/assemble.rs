@@ -58,8 +58,12 @@ impl Topology {
         let mut networks = merge_networks(sources, &reports);
         let mut endpoints = merge_endpoints(sources, &reports);
         endpoints.retain(|endpoint| networks.contains_key(&endpoint.network));
+        let own_report = reports.iter().find(|(host, _)| host.this).map(|(_, report)| *report);
+        let services = own_report.map(|report| report.services.as_slice()).unwrap_or_default();
         for endpoint in &mut endpoints {
-            endpoint.urls = urls::of(endpoint, &networks[&endpoint.network]);
+            let service = services.iter().find(|service| service.endpoint.as_ref() == Some(&endpoint.id));
+            let served = service.and_then(|service| service.served_urls.clone());
+            endpoint.urls = served.unwrap_or_else(|| urls::of(endpoint, &networks[&endpoint.network]));
         }
 
         let users: BTreeSet<_> = endpoints.iter().map(|endpoint| (&endpoint.network, &endpoint.host)).collect();
@@ -93,8 +97,8 @@ impl Topology {
             topology.add_findings(&host.id, &findings);
             topology.add_findings(&host.id, &report.warnings);
         }
-        if let Some((_, report)) = reports.iter().find(|(host, _)| host.this) {
-            topology.services = service::with_findings(&report.services, &report.findings);
+        if let Some(report) = own_report {
+            topology.services = service::with_findings(services, &report.findings);
         }
         topology
     }

@@ -271,6 +271,7 @@ fn only_web_ports_on_a_lan_have_urls() {
     for (ports, expected) in [
         ("8096:8096 80:8096", "http://tv.local http://tv.local:8096"),
         ("80:2283 443:8920", "http://tv.local https://tv.local"),
+        ("5000-5001:5000-5001 9350:9350", "http://tv.local:5000"),
         ("2222:80 80:443", "https://tv.local:80 http://tv.local:2222"),
         ("53:53 53:53/udp 80:80/udp 22:22 8022:22 5432:5432 8000-8009:8000-8009 127.0.0.1:80:80", ""),
     ] {

@@ -1,8 +1,11 @@
 //! Derives the URLs of a LAN container from its name and its mapped ports.
 
-use model::{DriverKind, PortProtocol, PublishedPorts};
+use model::{DriverKind, PortMap, PortProtocol, PublishedPorts};
 
 use crate::map::{Endpoint, Network};
+
+/// The longest range that is taken for single ports. Adjacent mappings, such as 5000 and 5001, become one range.
+const MAX_RANGE: u16 = 4;
 
 /// Returns a URL for each mapping of `endpoint` that looks like a web server's, with its web port's first.
 ///
@@ -12,27 +15,30 @@ pub(crate) fn of(endpoint: &Endpoint, network: &Network) -> Vec<String> {
     if network.driver == DriverKind::Overlay || network.internal {
         return Vec::new();
     }
-    mapped(endpoint)
+    mapped(endpoint, |_| true)
 }
 
-/// Returns the URLs of an endpoint that is known to be on a LAN.
-pub(crate) fn mapped(endpoint: &Endpoint) -> Vec<String> {
+/// Returns the URLs of an endpoint that is known to be on a LAN, for the container's ports that pass `is_served`.
+pub(crate) fn mapped(endpoint: &Endpoint, is_served: impl Fn(u16) -> bool) -> Vec<String> {
     let Some(host) = host(endpoint) else { return Vec::new() };
     let web = endpoint.web_port;
-    let others = endpoint.published.iter().filter(|ports| web.is_none_or(|web| web.port != ports.endpoint));
+    let singles = endpoint.published.iter().filter(|ports| ports.count <= MAX_RANGE).flat_map(|ports| ports.singles());
+    let others = singles.filter(|ports| is_served(ports.endpoint) && web.is_none_or(|web| web.port != ports.endpoint));
 
-    let mut urls: Vec<String> = others.filter_map(|ports| url(&host, ports)).collect();
+    let mut urls: Vec<String> = others.filter_map(|ports| url(&host, &ports)).collect();
     urls.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
-    if let Some(web) = web {
+    if let Some(web) = web.filter(|web| is_served(web.port)) {
         urls.insert(0, format!("{}://{host}", web.scheme));
     }
     urls.dedup();
     urls
 }
 
-/// Returns the URL of a TCP `port` on which the container listens, if that is usually a web server's.
+/// Returns the URL of a TCP `port` on which the container listens, if that is usually a web server's, and no mapping
+/// leads it elsewhere.
 pub(crate) fn of_listener(endpoint: &Endpoint, port: u16) -> Option<String> {
-    Some(format_url(web_scheme(port)?, &host(endpoint)?, port))
+    let url = format_url(web_scheme(port)?, &host(endpoint)?, port);
+    (PortMap::new(&endpoint.published).target(PortProtocol::Tcp, port) == port).then_some(url)
 }
 
 fn host(endpoint: &Endpoint) -> Option<String> {
@@ -50,7 +56,7 @@ fn is_local_name(name: &str) -> bool {
 }
 
 fn url(host: &str, ports: &PublishedPorts) -> Option<String> {
-    if ports.protocol != PortProtocol::Tcp || ports.count != 1 || ports.address.is_some() {
+    if ports.protocol != PortProtocol::Tcp || ports.address.is_some() {
         return None;
     }
 

@@ -33,6 +33,15 @@ fn status_lists_services_while_they_have_an_address() {
     expect("dns", "http://dns.local:8080 running LAN: all but 3000; project: 3000");
     drop((listeners, dns));
 
+    // Only one port of a range has a listener, and the port that looks most like a web server's has none.
+    let nas = server.run("nas", "--network lan -p 5000-5001:5000-5001 -p 80:80 -p 8096:8096");
+    let listener = nas.netns.enter(|| TcpListener::bind("0.0.0.0:5000")).unwrap().unwrap();
+    until!(server.node.ok("status").contains("http://nas.local:5000 "));
+    let expanded = server.node.ok("status --all");
+    assert_eq!(expanded.matches("http://nas.local").count(), expanded.matches("http://nas.local:5000").count());
+    drop((listener, nas));
+    server.node.docker("rm -f nas");
+
     server.node.docker("stop -t 0 web dns");
     expect("web", "http://web.local stopped");
     expect("dns", "- stopped");

@@ -108,11 +108,15 @@ fn read_states(app: &App, services: &[Service]) -> States {
     states
 }
 
-/// Reads the sockets of the containers that have a name but no web port, such as a Pi-hole without `ports`.
+/// Reads the sockets of the containers whose URL depends on them, such as a Pi-hole without `ports`.
 fn read_listeners(lans: &[&NetworkView]) -> Listeners {
-    let named = lans.iter().flat_map(|network| &network.endpoints).filter(|it| !it.mdns_names.is_empty());
+    let mut uncertain: Vec<_> = lans.iter().flat_map(|network| &network.endpoints).collect();
+    uncertain.retain(|it| it.exposed.is_none() && (!it.mdns_names.is_empty() || !it.published.is_empty()));
+    uncertain.retain(|it| it.web_port.is_none() || it.published.len() > 1);
+    uncertain.sort_by_key(|it| (it.web_port.is_some(), it.mdns_names.is_empty()));
+
     let mut listeners = Listeners::new();
-    for endpoint in named.filter(|it| it.web_port.is_none() && it.exposed.is_none()).take(MAX_INSPECTED) {
+    for endpoint in uncertain.into_iter().take(MAX_INSPECTED) {
         if let Ok(namespace) = Namespace::open(&endpoint.path, Some(endpoint.namespace.inode))
             && let Ok(sockets) = probe::path::liveness::tcp_listeners(&namespace)
         {
