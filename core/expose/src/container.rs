@@ -32,6 +32,8 @@ pub struct Container {
     pub net_admin: bool,
     /// The names of its networks.
     pub networks: BTreeSet<String>,
+    /// Its macvlan or ipvlan network, if it has no other through which a port of the host could lead to it.
+    pub only_lan: Option<String>,
     /// The ports that the runtime publishes for it, or will when it starts.
     pub published: Vec<PublishedPorts>,
     /// The ports that its image or its configuration declares with `EXPOSE`.

@@ -20,6 +20,7 @@
 //!     namespace: Namespace::Own,
 //!     net_admin: false,
 //!     networks: [].into(),
+//!     only_lan: None,
 //!     published: vec!["2222:22".parse()?, "3000:3000".parse()?],
 //!     declared: [].into(),
 //! };

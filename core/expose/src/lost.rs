@@ -81,6 +81,7 @@ fn fix(loss: &Loss<'_>, services: &[Service], choices: &Choices, lan: &Lan) -> S
     let publisher = service.behind.as_ref().unwrap_or(&service.container.name);
     match (&service.decision, given.web) {
         (Decision::Skip(Skip::PortTaken(port)), _) => format!("stop the program that has port {port} of the host"),
+        (Decision::Skip(Skip::OwnAddress(_)), _) => format!("recreate {publisher} on a bridge network"),
         _ if lan.names.contains(&given.name) => {
             format!("rename the container that has {}{SUFFIX} on network {}", given.name, choices.network)
         }

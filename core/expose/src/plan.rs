@@ -93,6 +93,9 @@ pub enum Skip {
     /// Its runtime has attached it to this network.
     #[error("it is already on network {0}")]
     OnLan(String),
+    /// No port of the host leads to it, because it is only on this other LAN network.
+    #[error("it has its own address on network {0}, and no port on the host")]
+    OwnAddress(String),
     /// It has no mappings.
     #[error("it publishes no port")]
     NoPorts,
@@ -218,6 +221,9 @@ fn choose_port(
     if selection == Selection::Excluded {
         return Err(Skip::Excluded);
     }
+    if let Some(network) = &owner.only_lan {
+        return Err(Skip::OwnAddress(network.clone()));
+    }
     let settings = choices.settings_of(container).map_err(|error| Skip::InvalidLabel(error.to_string()))?;
 
     let is_on_host = owner.namespace == Namespace::Host;
@@ -255,9 +261,9 @@ fn is_fault(decision: &Decision, selection: Selection) -> bool {
         Decision::Skip(Skip::UnpublishedPort { .. } | Skip::PortTaken(_) | Skip::InvalidLabel(_)) => {
             selection != Selection::None
         }
-        Decision::Skip(Skip::HostNetwork | Skip::NoPorts | Skip::Private | Skip::UnknownSidecar(_)) => {
-            selection == Selection::Named
-        }
+        Decision::Skip(
+            Skip::HostNetwork | Skip::OwnAddress(_) | Skip::NoPorts | Skip::Private | Skip::UnknownSidecar(_),
+        ) => selection == Selection::Named,
         _ => false,
     }
 }

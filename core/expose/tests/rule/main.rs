@@ -28,6 +28,7 @@ fn container(line: &str) -> Container {
         namespace: Namespace::Own,
         net_admin: false,
         networks: BTreeSet::new(),
+        only_lan: None,
         published: Vec::new(),
         declared: BTreeSet::new(),
     };
@@ -43,6 +44,7 @@ fn container(line: &str) -> Container {
             Some(("image", image)) => container.image = image.into(),
             Some(("network", "host")) => container.namespace = Namespace::Host,
             Some(("network", name)) => container.networks = [name.into()].into(),
+            Some(("only_lan", name)) => container.only_lan = Some(name.into()),
             Some(("behind", owner)) => container.namespace = Namespace::SharedWith(owner.into()),
             Some(("declares", port)) => container.declared = [(PortProtocol::Tcp, port.parse().unwrap())].into(),
             Some((key, value)) => container.labels.extend([(key.into(), value.into())]),
@@ -143,6 +145,8 @@ fn private_containers_are_skipped() {
          g 80:80 trunkline.port=81
          h/web 80:80 com.docker.compose.oneoff=True
          task 80:80 com.docker.swarm.task.id=1
+         own 80:80 only_lan=iot
+         sidecar behind=own trunkline.port=80
          bound 192.168.1.10:81:80 -> http://bound.local 80
          i behind=d trunkline.port=80
          j 127.0.0.1:80:80 9000:9000 -> http://j.local 9000",

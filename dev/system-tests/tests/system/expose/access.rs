@@ -134,6 +134,19 @@ fn exposing_gives_no_more_access_under_podman() {
     let _api = Process::spawn(&lan.host, service).unwrap();
     until!(daemon.ok(["expose", "--dry-run", "web"]).is_ok());
     compare(&lan, &daemon, &web, dashboard);
+
+    // Podman only reserves a port of the host, unless the container is on a bridge that is not internal.
+    podman.ok("network create -d trunkline-macvlan -o parent=eth0 --subnet 10.7.0.0/24 iot").unwrap();
+    podman.ok("network create --disable-dns --internal backend").unwrap();
+    for (name, networks, port, is_skipped) in
+        [("alone", "iot", 7001, true), ("app", "iot,backend", 7002, true), ("bridged", "iot,podman", 7003, false)]
+    {
+        podman.ok(&format!("run -d --name {name} --network {networks} -p {port}:3000 busybox sleep 100000")).unwrap();
+        let planned = daemon.ok(["expose", "--all", "--dry-run"]).unwrap();
+        assert_eq!(!planned.contains(&format!("http://{name}.local")), is_skipped, "{planned}");
+    }
+    let refused = daemon.cli(["expose", "alone"]).unwrap();
+    assert!(refused.stderr.contains("its own address on network iot"), "{refused}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! Unlike [`super::watch`], it cannot wait for a call to the plugin, because the runtime does not know these endpoints.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
@@ -16,7 +17,7 @@ use model::Runtime;
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::image_labels::{self, InheritedLabels};
-use crate::runtimes::docker::objects::Event;
+use crate::runtimes::docker::objects::{ContainerDetails, Event, NetworkSummary};
 use crate::runtimes::docker::{describe, events};
 
 /// How long a Docker that has closed its event stream may take to exit. systemd kills it after 90 seconds.
@@ -185,8 +186,9 @@ impl Inventory {
         }
 
         let mut result = Ok(());
+        let networks = OnceCell::new();
         for id in self.queued.clone() {
-            match self.inspect(&id) {
+            match self.inspect(&id, &networks) {
                 Ok(container) => self.containers.insert(id.clone(), container),
                 Err(error) if error.kind() == ErrorKind::NotFound && self.client.socket.exists() => {
                     self.containers.remove(&id)
@@ -206,7 +208,8 @@ impl Inventory {
         result
     }
 
-    fn inspect(&self, id: &str) -> io::Result<Container> {
+    /// Lists the runtime's `networks` when a container first needs them, because Podman inspects all containers for it.
+    fn inspect(&self, id: &str, networks: &OnceCell<Vec<NetworkSummary>>) -> io::Result<Container> {
         let details = self.client.container(id)?;
         let labels = match self.containers.get(id) {
             Some(known) => known.labels.clone(),
@@ -227,6 +230,12 @@ impl Inventory {
         let name = details.name.trim_start_matches('/');
         let is_pod = self.runtime == Runtime::Podman && explain::pod_of_infra(name).is_some();
 
+        // Podman repeats a pod's ports for each of its containers.
+        let published = if namespace == Namespace::Own { details.host_ports() } else { Vec::new() };
+        let list_networks = || self.client.networks().unwrap_or_default();
+        let only_lan =
+            if published.is_empty() { None } else { only_lan(&details, networks.get_or_init(list_networks)) };
+
         Ok(Container {
             runtime: self.runtime,
             id: id.to_owned(),
@@ -234,14 +243,29 @@ impl Inventory {
             image: details.config.image.clone(),
             labels,
             pid: details.is_running().then_some(details.state.pid),
-            // Podman repeats a pod's ports for each of its containers.
-            published: if namespace == Namespace::Own { details.host_ports() } else { Vec::new() },
+            published,
+            only_lan,
             namespace,
             net_admin: details.host_config.has_net_admin(),
             networks: details.network_settings.networks.keys().cloned().collect(),
             declared: details.config.exposed_ports.keys().filter_map(|port| describe::parse_port(port)).collect(),
         })
     }
+}
+
+/// Returns the macvlan or ipvlan network of a container whose other networks are all internal. Podman lists the ports
+/// of such a container as published, although it only reserves them.
+fn only_lan(container: &ContainerDetails, networks: &[NetworkSummary]) -> Option<String> {
+    let mut lan = None;
+    for key in container.network_settings.networks.keys() {
+        let network = networks.iter().find(|network| network.name == *key || network.id == *key)?;
+        if network.driver.contains("macvlan") || network.driver.contains("ipvlan") {
+            lan = Some(network.name.clone());
+        } else if !network.internal {
+            return None;
+        }
+    }
+    lan
 }
 
 /// Returns whether the process `pid` exists. A zombie has no namespaces.
