@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use engine::Engine;
-use model::FindingCode::{CertificateInvalid, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
+use model::FindingCode::{
+    CertificateInvalid, HostAddressChanged, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown,
+};
 use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
 use model::view::{Finding, HostView, StoreState};
 
@@ -97,10 +99,7 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
     } else if invalid_certificate.is_some() {
         (0, format!("This host's certificate is not valid at its current time. {TRAFFIC}."))
     } else {
-        let mut hints = faults.iter().filter_map(|finding| finding.hint.as_ref());
-        let place = redundancy::recovery_place(&state);
-        let warning_names_place = place.is_some_and(|place| hints.any(|hint| hint.contains(&format!(" on {place}"))));
-        tolerance(&hosts, quorum, warning_names_place)
+        tolerance(&hosts, quorum, &faults)
     };
 
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
@@ -236,9 +235,8 @@ fn member_names(hosts: &[ClusterHost], role: StoreRole, state: EtcdState) -> Vec
         .collect()
 }
 
-/// Returns how many more voters can fail, and a description for the operator. See [`outage_advice`] for the last
-/// argument.
-fn tolerance(hosts: &[ClusterHost], quorum: bool, warning_names_place: bool) -> (usize, String) {
+/// Returns how many more voters can fail, and a description for the operator. `faults` are printed with it.
+fn tolerance(hosts: &[ClusterHost], quorum: bool, faults: &[Finding]) -> (usize, String) {
     let up = member_names(hosts, StoreRole::Voter, EtcdState::Online);
     let down = member_names(hosts, StoreRole::Voter, EtcdState::Offline);
     let learners = member_names(hosts, StoreRole::Learner, EtcdState::Online);
@@ -276,7 +274,7 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool, warning_names_place: bool) -> 
                 "Its voters respond, so check the network between them: that {}.",
                 crate::connection_requirements()
             ),
-            None => outage_advice(hosts, &[&up[..], &learners].concat(), warning_names_place),
+            None => outage_advice(hosts, &[&up[..], &learners].concat(), faults),
         };
         format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {fix}")
     } else if spare.is_some_and(|spare| spare > 0) {
@@ -312,8 +310,8 @@ fn is_lost(host: &ClusterHost) -> bool {
 
 /// Says what to do if most voters are down. `copies` are the members whose etcd still runs.
 ///
-/// Two recoveries would split the cluster, so this names no host for one if a warning in the same output already does.
-fn outage_advice(hosts: &[ClusterHost], copies: &[&str], warning_names_place: bool) -> String {
+/// Two recoveries would split the cluster, so this names no host for one if one of the `faults` already does.
+fn outage_advice(hosts: &[ClusterHost], copies: &[&str], faults: &[Finding]) -> String {
     let mut sentences = Vec::new();
     if hosts.iter().any(|host| host.this && is_lost(host)) {
         sentences.push("The store on this host is down, so follow the advice of `trunkline check`.".to_owned());
@@ -328,7 +326,8 @@ fn outage_advice(hosts: &[ClusterHost], copies: &[&str], warning_names_place: bo
         ));
     }
 
-    if !warning_names_place {
+    // Without a quorum, the hints of these findings say where to recover.
+    if !faults.iter().any(|fault| matches!(fault.code, HostAddressChanged | StoreMemberDamaged)) {
         let place = if copies.is_empty() { "a voter or learner, or with a backup".into() } else { copies.join(" or ") };
         sentences.push(format!("If that is impossible, run `trunkline cluster recover` on {place}."));
     }
@@ -389,7 +388,7 @@ mod tests {
             ("FL", true, 0, "The disk on a is full"),
             ("VVV", false, 0, "check the network"),
         ] {
-            let (count, summary) = tolerance(&hosts(members), quorum, false);
+            let (count, summary) = tolerance(&hosts(members), quorum, &[]);
             assert!(count == tolerated, "{members}: {count}, {summary}");
             assert!(summary.contains(fragment), "{members}: {count}, {summary}");
         }
@@ -399,11 +398,16 @@ mod tests {
     fn host_is_not_told_to_bring_itself_back() {
         let mut members = hosts("vvV");
         members[0].this = true;
-        let (_, summary) = tolerance(&members, false, false);
+        let (_, summary) = tolerance(&members, false, &[]);
         assert!(summary.contains("The store on this host is down"), "{summary}");
         assert!(summary.contains("Bring back b. If that is impossible"), "{summary}");
 
-        let (_, summary) = tolerance(&members, false, true);
-        assert!(!summary.contains("recover"), "{summary}");
+        for (code, names_recovery) in
+            [(HostAddressChanged, false), (StoreMemberDamaged, false), (StoreMemberDown, true)]
+        {
+            let fault = Finding::new(code, model::Subject::Member, "a", "etcd is down; hint: see its log on a");
+            let (_, summary) = tolerance(&members, false, &[fault]);
+            assert_eq!(summary.contains("recover"), names_recovery, "{summary}");
+        }
     }
 }

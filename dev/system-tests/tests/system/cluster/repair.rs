@@ -95,3 +95,24 @@ fn only_voter_is_explained_but_never_rebuilt() {
     cluster.ok(1, &format!("{} --yes", advice::arguments(&found, "trunkline cluster recover")));
     until!(roles(&cluster, 0) == ["h0=learner", "h1=voter"] && cluster.cli(0, "check").success());
 }
+
+#[test]
+fn summary_names_the_recovery_unless_a_warning_does() {
+    let underlay = Underlay::new(1);
+    let mut cluster = managed::form(&underlay);
+    let await_summary = |cluster: &Cluster<'_>, warning: &str| {
+        testkit::wait_for(&format!("a warning about {warning}"), || {
+            let status = cluster.json(0, "cluster status");
+            let has_warned = status["quorum"] == false && status["warnings"].to_string().contains(warning);
+            has_warned.then(|| status["summary"].to_string())
+        })
+    };
+
+    while_down(&mut cluster, 0, "chmod 0 data/member");
+    let summary = await_summary(&cluster, "etcd.log on h0");
+    assert!(summary.contains("cluster recover"), "{summary}");
+
+    while_down(&mut cluster, 0, &format!("chmod 700 data/member; {DAMAGE}"));
+    let summary = await_summary(&cluster, "cluster recover");
+    assert!(!summary.contains("cluster recover"), "{summary}");
+}
