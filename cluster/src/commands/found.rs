@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::cluster::RecoverRequest;
+use model::cluster::{InitRequest, RecoverRequest};
 use model::{ErrorCode, HostId};
 use store::transfer::{self, ImportMode};
 use store::{Redb, Store};
@@ -24,8 +24,8 @@ use crate::{CLUSTER_PORT, PEER_PORT, STORE_PORT, backup, redundancy, system};
 const DEFAULT_CERT_LIFETIME: u64 = 365 * 86_400;
 const MIN_CERT_LIFETIME: u64 = 60;
 
-pub(super) fn init(cluster: &Cluster, advertised: Advertised, cert_lifetime: Option<u64>) -> Result<()> {
-    let cert_lifetime = cert_lifetime.unwrap_or(DEFAULT_CERT_LIFETIME);
+pub(super) fn init(cluster: &Cluster, request: &InitRequest, advertised: Advertised) -> Result<()> {
+    let cert_lifetime = request.cert_expiry_seconds.unwrap_or(DEFAULT_CERT_LIFETIME);
     if !(MIN_CERT_LIFETIME..=CA_LIFETIME).contains(&cert_lifetime) {
         return Err(Error::new(
             ErrorCode::InvalidArgument,
@@ -36,7 +36,28 @@ pub(super) fn init(cluster: &Cluster, advertised: Advertised, cert_lifetime: Opt
     let directory = Directory { cert_lifetime, ..Directory::default() };
     let authority = Authority::generate()?;
     let state = new_state(cluster, authority, directory, advertised)?;
+    engine::transfer::prepare_first_host(&*cluster.local, request.encrypted)?;
     state.save(&cluster.paths)
+}
+
+/// Fails if a repeated `init` asks for something that the host's cluster does not have.
+pub(super) fn check_repetition(node: &Node, request: &InitRequest, address: Option<IpAddr>) -> Result<()> {
+    let state = node.state();
+    state.require_access()?;
+    let (advertised, _) = node.addresses()?;
+    let lifetime = state.directory.cert_lifetime;
+    let is_encrypted = node.engine()?.encryption().view().default;
+
+    let difference = if address.is_some_and(|address| address != advertised) {
+        format!("the address {advertised}; hint: omit --advertise")
+    } else if request.cert_expiry_seconds.is_some_and(|seconds| seconds != lifetime) {
+        format!("certificates that last {lifetime}s; hint: omit --cert-expiry")
+    } else if let Some(wanted) = request.encrypted.filter(|wanted| *wanted != is_encrypted) {
+        format!("another default for encryption; hint: run `trunkline cluster update --encrypted={wanted}`")
+    } else {
+        return Ok(());
+    };
+    Err(Error::state(format!("this host is already in a cluster, with {difference}")))
 }
 
 pub(super) fn recover(

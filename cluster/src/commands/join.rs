@@ -8,7 +8,7 @@ use model::ErrorCode;
 use store::Entry;
 
 use crate::agent::maintenance;
-use crate::commands::{Advertised, Cluster, already_joined};
+use crate::commands::{Advertised, Cluster};
 use crate::control::client::Remote;
 use crate::control::{Admission, Application, ClusterUpdate, Preview, Request, client, relay, server};
 use crate::error::{Error, Result};
@@ -139,7 +139,7 @@ pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Resu
     let state = node.state();
     state.require_access()?;
     if authority::fingerprint(&state.ca)? != token.ca_hash {
-        return Err(already_joined());
+        return Err(Error::state("this host is already in another cluster; hint: run `trunkline cluster leave` first"));
     }
 
     let is_own_token = token.addresses.first().is_some_and(|first| is_local(*first));

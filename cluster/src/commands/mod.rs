@@ -17,7 +17,9 @@ use std::sync::Arc;
 
 use engine::{Engine, StoreFirewall, StoreMonitor};
 use model::ErrorCode;
-use model::cluster::{ClusterView, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest, TokenView};
+use model::cluster::{
+    ClusterView, InitRequest, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest, TokenView,
+};
 use parking_lot::Mutex;
 use store::Store;
 
@@ -198,13 +200,21 @@ impl Cluster {
         *node = None;
     }
 
-    /// Starts creating a cluster whose certificates last `cert_lifetime` seconds. Fails if etcd cannot run here.
-    pub fn init(&self, advertised: Advertised, cert_lifetime: Option<u64>) -> Result<Outcome> {
+    /// Returns whether this host is in a cluster already, so that `request` needs no [`Cluster::init`]. `address` is
+    /// the one that the request names. Fails if that cluster differs from the requested one.
+    pub fn is_initialized(&self, request: &InitRequest, address: Option<IpAddr>) -> Result<bool> {
+        let Some(node) = self.node.lock().clone() else { return Ok(false) };
+        found::check_repetition(&node, request, address)?;
+        Ok(true)
+    }
+
+    /// Starts creating a cluster. Fails if etcd cannot run here, or if an overlay would be unencrypted by accident.
+    pub fn init(&self, request: &InitRequest, advertised: Advertised) -> Result<Outcome> {
         self.switch_after(|node| {
             if node.is_some() {
-                return Err(already_joined());
+                return Err(Error::state("this host is already in a cluster"));
             }
-            found::init(self, advertised, cert_lifetime)?;
+            found::init(self, request, advertised)?;
             Ok(Vec::new())
         })
     }
@@ -341,10 +351,6 @@ impl Cluster {
         let address = node::store_address(vec![crate::records::endpoint(address)]);
         Ok(store::open(&address, &node::store_options(&self.paths))?)
     }
-}
-
-fn already_joined() -> Error {
-    Error::state("this host is already in a cluster; hint: run `trunkline cluster leave` first")
 }
 
 fn not_joined() -> Error {

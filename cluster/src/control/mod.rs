@@ -81,7 +81,7 @@ pub(crate) struct Application {
 /// The facts that a host checks before it uses its token.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Preview {
-    /// The keys and values of the cluster's network and policy records.
+    /// The keys and values of the cluster's networks, their claims on the LAN, and its settings.
     pub(crate) networks: Vec<(String, String)>,
     /// The addresses of the members. If `needs_etcd` is set, the one that responded admits the host to its etcd.
     pub(crate) members: Vec<IpAddr>,

@@ -18,6 +18,9 @@ pub struct InitRequest {
     pub advertise: Option<String>,
     /// Lifetime of host certificates, in seconds. Defaults to 365 days.
     pub cert_expiry_seconds: Option<u64>,
+    /// Whether new overlays are encrypted. If null, they are unless this host has turned that off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
 }
 
 /// A request to join a cluster.

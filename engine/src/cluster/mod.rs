@@ -12,6 +12,8 @@
 //! [`migration`], [`transfer`] and [`merge`] move a host's records when it joins or leaves. [`delegation`] reviews what
 //! the clients of a managed cluster write. Certificates and etcd's membership belong to the `trunkline-cluster` crate.
 
+mod cleartext;
+mod conflicts;
 pub(crate) mod delegation;
 pub(crate) mod epoch;
 pub(crate) mod gossip_key;

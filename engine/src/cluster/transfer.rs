@@ -6,16 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use ledger::Record;
-use model::{Endpoint, ErrorCode, HostId, Network, NetworkId, Runtime};
+use model::{Endpoint, HostId, Network, NetworkId, Runtime};
 use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
 
 use crate::cluster::epoch::epoch_keys;
 use crate::cluster::merge::{self, Merge, switch};
 use crate::cluster::outage::local_copies;
 use crate::cluster::outage::local_copies::COMPLETE;
+use crate::cluster::{cleartext, conflicts};
 use crate::context::{Context, this_host};
 use crate::docker::binding;
 use crate::managers::policy::record;
+use crate::managers::wireguard;
 use crate::networks::local_parent;
 use crate::records::export;
 use crate::registry::addresses::address_space;
@@ -27,9 +29,6 @@ use crate::{Error, schema};
 
 /// The records that apply to a whole host or cluster.
 const SETTINGS: [&str; 2] = [schema::ENCRYPTION_DEFAULT, schema::POLICY];
-
-/// Maximum number of conflicts listed in an error message.
-const MAX_LISTED: usize = 10;
 
 /// Returns the ID of the host that owns the embedded store `local`.
 ///
@@ -45,10 +44,12 @@ pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
 /// Fails if the store cannot be read.
 pub fn checked_records(shared: &dyn Store) -> Result<Vec<Entry>, store::Error> {
     let (mut records, _) = shared.list(schema::NETWORKS)?;
-    let mut prefixes = BTreeSet::from([schema::POLICY.to_owned()]);
-    for (network, _) in networks(&records).values().filter(|(network, _)| merge::can_merge(network)) {
+    let mut prefixes = BTreeSet::from(SETTINGS.map(String::from));
+    for (network, _) in networks(&records).values().filter(|(network, _)| !network.settings.driver.is_overlay()) {
         prefixes.extend(schema::claim_prefixes(network));
-        prefixes.insert(format!("endpoint-name/{}/", network.id));
+        if merge::can_merge(network) {
+            prefixes.insert(format!("endpoint-name/{}/", network.id));
+        }
     }
 
     for prefix in prefixes {
@@ -57,26 +58,45 @@ pub fn checked_records(shared: &dyn Store) -> Result<Vec<Entry>, store::Error> {
     Ok(records)
 }
 
+/// Prepares a standalone host for creating a cluster, whose default is `encrypted`, or else the host's.
+///
+/// # Errors
+/// Fails without changing anything if the cluster would encrypt, but an overlay is unencrypted by accident.
+pub fn prepare_first_host(local: &dyn Store, encrypted: Option<bool>) -> Result<(), Error> {
+    let ours = list(local)?;
+    if encrypted.unwrap_or(wireguard::record::managed_default(&ours)?) {
+        cleartext::check(&ours, &[], ". To create a cluster that does not encrypt, pass --encrypted=false")?;
+    }
+
+    let Some(encrypted) = encrypted else { return Ok(()) };
+    access::commit_to(local, "save", "the default for encryption", wireguard::record::put_default(encrypted))
+}
+
 /// Checks that the records of a standalone host can be added to a cluster that has the records `shared`.
 ///
 /// # Errors
-/// Fails with a list of the conflicting names, VNIs, subnets, IP addresses or policies.
+/// Fails with a list of the conflicting names, VNIs, subnets, IP addresses or policies, or of the overlays that would
+/// be unencrypted by accident.
 pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
+    if wireguard::record::managed_default(shared)? {
+        cleartext::check(&list(local)?, shared, "")?;
+    }
+
     let (ours, _) = outgoing(local, shared)?;
-    check_records(&ours, shared)?;
+    conflicts::check(&ours, shared)?;
     record::check_policies_survive_join(&ours, shared)
 }
 
 /// Adds the records of a standalone host to a cluster's store.
 ///
 /// # Errors
-/// Fails like [`check`] before it writes anything, or if a store fails.
+/// Fails before it writes anything if [`check`] would find a conflict. Also fails if a store does.
 pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     epoch_keys::check_store_format(shared).map_err(Error::store("join", "the cluster"))?;
     switch::rename_records(local)?;
     let theirs = list(shared)?;
     let (ours, merges) = outgoing(local, &theirs)?;
-    check_records(&ours, &theirs)?;
+    conflicts::check(&ours, &theirs)?;
 
     // The first host's settings become those of the cluster.
     let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
@@ -86,6 +106,8 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
 
     let revisions = add_learned_subnets(shared, &merges, &theirs)?;
     let mut present: BTreeSet<String> = theirs.iter().map(|entry| entry.key.clone()).collect();
+    let taken = conflicts::taken_addresses(&ours, &theirs, &host_id(local)?);
+    present.extend(taken.iter().cloned());
     let mut space = theirs.iter().find(|entry| entry.key == schema::ADDRESS_SPACE).map(|entry| entry.revision);
     // Other hosts are running, so each object is written in the same transaction as its name and claims.
     let networks = networks(&ours);
@@ -112,7 +134,11 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
         }
     }
 
-    forget_taken_addresses(local, &ours, &theirs)?;
+    // The ledger's records of these addresses would count as proof that they are this host's.
+    for claim in &taken {
+        let txn = Txn::new().delete(claim_record::record_key(claim));
+        access::commit_to(local, "release", "the address of a stopped container", txn)?;
+    }
     for merge in &merges {
         switch::begin(local, merge)?;
     }
@@ -142,20 +168,6 @@ fn add_learned_subnets(
         revisions.insert(merged.id.clone(), revision);
     }
     Ok(revisions)
-}
-
-/// Deletes the ledger's records of addresses that have another owner in the cluster, because they would count as proof.
-fn forget_taken_addresses(local: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
-    let host = host_id(local)?;
-    let own_keys: BTreeSet<&str> = ours.iter().map(|entry| entry.key.as_str()).collect();
-
-    for claim in theirs.iter().filter(|entry| entry.key.starts_with(schema::CLAIMS)) {
-        if own_keys.contains(claim.key.as_str()) && !claim_record::belongs_to(&claim.value, &host) {
-            let txn = Txn::new().delete(claim_record::record_key(&claim.key));
-            access::commit_to(local, "release", "the address of a stopped container", txn)?;
-        }
-    }
-    Ok(())
 }
 
 /// Commits `txn` and returns its revision, unless `key` is already `present`.
@@ -298,13 +310,13 @@ fn outgoing(local: &dyn Store, theirs: &[Entry]) -> Result<(Vec<Entry>, Vec<Merg
     Ok((entries, merges))
 }
 
-fn networks(entries: &[Entry]) -> BTreeMap<NetworkId, (Network, &Entry)> {
+pub(super) fn networks(entries: &[Entry]) -> BTreeMap<NetworkId, (Network, &Entry)> {
     let records = entries.iter().filter(|entry| entry.key.starts_with(schema::NETWORKS));
     let valid = records.filter_map(|entry| Some((schema::validate::network(&entry.key, &entry.value).ok()?, entry)));
     valid.map(|(network, entry)| (network.id.clone(), (network, entry))).collect()
 }
 
-fn endpoints(entries: &[Entry]) -> impl Iterator<Item = (Endpoint, &Entry)> {
+pub(super) fn endpoints(entries: &[Entry]) -> impl Iterator<Item = (Endpoint, &Entry)> {
     let records = entries.iter().filter(|entry| entry.key.starts_with(schema::ENDPOINTS));
     records.filter_map(|entry| Some((schema::read(&entry.key, &entry.value).ok()?, entry)))
 }
@@ -314,71 +326,6 @@ fn puts(txn: Txn) -> impl Iterator<Item = (String, Vec<u8>)> {
         Change::Put { key, value, .. } => Some((key, value)),
         Change::Delete(_) => None,
     })
-}
-
-fn check_records(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
-    let local = networks(ours);
-    let shared = networks(theirs);
-    let mut conflicts = Vec::new();
-    for (network, _) in local.values().filter(|(network, _)| !shared.contains_key(&network.id)) {
-        // Networks that already coexist on this host may share a subnet.
-        let others = shared.values().filter(|(other, _)| !local.contains_key(&other.id));
-        conflicts.extend(others.filter_map(|(other, _)| conflict(network, other)));
-    }
-
-    let mut hint = "remove them on this host or in the cluster, then try again";
-    if conflicts.is_empty() {
-        hint = "stop the containers that have them on this host, then try again";
-        if endpoints(ours).any(|(endpoint, _)| endpoint.exposed.is_some()) {
-            hint = "stop the containers that have them on this host, or run `trunkline expose --undo SERVICE` for an \
-                    exposed one, then try again";
-        }
-        let values: BTreeMap<&str, &[u8]> = theirs.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
-        let taken = ours
-            .iter()
-            .filter(|entry| values.get(&entry.key[..]).is_some_and(|value| is_contested(entry, value, ours)));
-        let described = taken.filter_map(|entry| export::describe_unique_key(&entry.key));
-        conflicts.extend(described.map(|object| format!("{object} is in use in the cluster")));
-    }
-    if conflicts.is_empty() {
-        return Ok(());
-    }
-
-    conflicts.truncate(MAX_LISTED);
-    let list = conflicts.join(", ");
-    Err(Error::Conflict(
-        ErrorCode::StoreConflict,
-        format!("this host's networks conflict with the cluster's: {list}; hint: {hint}"),
-    ))
-}
-
-/// Returns whether this host needs the key of `entry`, which has the value `theirs` in the cluster.
-fn is_contested(entry: &Entry, theirs: &[u8], ours: &[Entry]) -> bool {
-    let Some(address) = schema::parse_claim(&entry.key) else { return theirs != entry.value };
-    let Some(own) = Claim::read(&entry.value) else { return false };
-    if Claim::read(theirs).is_some_and(|other| other.host == own.host && other.host_access == own.host_access) {
-        return false;
-    }
-
-    // A stopped container gets another address.
-    own.host_access.is_some()
-        || endpoints(ours).any(|(endpoint, _)| endpoint.ep_iface.addresses().any(|used| used.addr() == address))
-}
-
-fn conflict(network: &Network, other: &Network) -> Option<String> {
-    let name = &network.name;
-    let other_name = &other.name;
-    if name == other_name {
-        return Some(format!("both have a network named {name}"));
-    }
-
-    let mut pairs = network.subnets.iter().flat_map(|a| other.subnets.iter().map(move |b| (a.prefix, b.prefix)));
-    if let Some((ours, theirs)) = pairs.find(|(a, b)| a.contains(b) || b.contains(a)) {
-        return Some(format!("subnet {ours} of {name} overlaps {theirs} of {other_name}"));
-    }
-
-    let vni = network.vni?;
-    (other.vni == Some(vni)).then(|| format!("{name} and {other_name} both use VNI {vni}"))
 }
 
 /// Writes all shared records in the format of [`store::transfer::export`] and returns their count.

@@ -15,6 +15,7 @@ mod cluster_data_loss;
 mod cluster_duplicates;
 mod cluster_host_access;
 mod cluster_hosts;
+mod cluster_join;
 mod cluster_merge;
 mod cluster_mtu;
 mod cluster_outage;

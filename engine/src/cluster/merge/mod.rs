@@ -11,6 +11,7 @@ use model::{ErrorCode, Network, Parent, Subnet};
 use store::Entry;
 
 use crate::managers::dhcp::subnet::MAX_LEARNED_SUBNETS;
+use crate::registry::addresses::address_space;
 use crate::{Error, schema};
 
 const REMOVAL_HINT: &str = "remove it on this host or in the cluster, then try again";
@@ -94,13 +95,18 @@ fn has_claims(network: &Network, subnet: &Subnet, records: &[Entry]) -> bool {
 /// Gives `merged` a subnet in which this host's claims keep their keys. That of another LAN is learned as from a lease.
 fn add_subnet(merged: &mut Network, subnet: &Subnet, networks: &[&Network]) -> Result<(), Error> {
     let prefix = subnet.prefix;
-    if merged.subnets.iter().any(|other| has_same_claims(subnet, other)) {
+    if merged.subnets.iter().any(|other| other.prefix == prefix && address_space::has_same_claims(subnet, other)) {
         return Ok(());
     }
 
     for network in networks {
-        let mut prefixes = network.subnets.iter().map(|other| other.prefix);
-        if let Some(other) = prefixes.find(|other| other.contains(&prefix) || prefix.contains(other)) {
+        let conflict = if network.id == merged.id {
+            // The subnets of one network must not overlap at all.
+            network.subnets.iter().map(|other| other.prefix).find(|other| address_space::overlap(other, &prefix))
+        } else {
+            address_space::incompatible_overlap(merged, subnet, network)
+        };
+        if let Some(other) = conflict {
             let reason = format!("its subnet {prefix} overlaps {other} of the cluster's {}", network.name);
             return Err(refusal(merged, &reason, REMOVAL_HINT));
         }
@@ -114,10 +120,6 @@ fn add_subnet(merged: &mut Network, subnet: &Subnet, networks: &[&Network]) -> R
     // The last subnet is the original one.
     merged.subnets.insert(0, subnet.clone());
     Ok(())
-}
-
-fn has_same_claims(a: &Subnet, b: &Subnet) -> bool {
-    a.prefix == b.prefix && a.space.number == b.space.number && a.space.claims == b.space.claims
 }
 
 fn refusal(network: &Network, reason: &str, hint: &str) -> Error {

@@ -2,11 +2,11 @@
 
 use model::view::Finding;
 use model::{FindingCode, Network, NetworkSpec, Resolved, Subject, encryption, option};
-use store::{EventKind, Txn};
+use store::EventKind;
 
 use crate::context::Context;
 use crate::managers::wireguard::record::{DEFAULT, DefaultRecord};
-use crate::managers::wireguard::{CachedDefault, WireguardManager, tunnel};
+use crate::managers::wireguard::{CachedDefault, WireguardManager, record, tunnel};
 use crate::registry::change::Change;
 use crate::schema::keys;
 use crate::{Error, schema};
@@ -63,8 +63,7 @@ impl WireguardManager {
     }
 
     pub(super) fn set_default(&self, cx: &Context, encrypted: bool) -> Result<(), Error> {
-        let committed = cx.store.commit(Txn::new().put(DEFAULT, schema::json(&DefaultRecord { encrypted })));
-        committed.map_err(cx.records.failed("change", SUBJECT))?;
+        cx.store.commit(record::put_default(encrypted)).map_err(cx.records.failed("change", SUBJECT))?;
         *self.default.lock() = CachedDefault { encrypted: Some(encrypted), is_lost: false };
         Ok(())
     }
@@ -89,8 +88,7 @@ impl WireguardManager {
     /// Writes the default again if the store has lost it, so that it does not change silently.
     pub(super) fn restore_default(&self, cx: &Context) {
         let CachedDefault { encrypted: Some(encrypted), is_lost: true } = *self.default.lock() else { return };
-        let txn = Txn::new().absent(DEFAULT).put(DEFAULT, schema::json(&DefaultRecord { encrypted }));
-        match cx.store.commit(txn) {
+        match cx.store.commit(record::put_default(encrypted).absent(DEFAULT)) {
             Err(error) if !error.is_conflict() => tracing::warn!(%error, "failed to restore {SUBJECT}; will retry"),
             _ => self.default.lock().is_lost = false,
         }

@@ -6,6 +6,7 @@ use base64::prelude::*;
 use model::HostId;
 use plan::wireguard::PublicKey;
 use serde::{Deserialize, Serialize};
+use store::{Entry, Txn};
 
 use crate::schema::{keys, validate};
 use crate::{Error, schema};
@@ -18,6 +19,17 @@ const HOSTS: &str = "encryption/host/";
 #[derive(Serialize, Deserialize)]
 pub(super) struct DefaultRecord {
     pub(super) encrypted: bool,
+}
+
+/// Builds the transaction that sets the default.
+pub(crate) fn put_default(encrypted: bool) -> Txn {
+    Txn::new().put(DEFAULT, schema::json(&DefaultRecord { encrypted }))
+}
+
+/// Returns the default of a managed cluster that has these `records`. It encrypts unless they say otherwise.
+pub(crate) fn managed_default(records: &[Entry]) -> Result<bool, Error> {
+    let Some(entry) = records.iter().find(|entry| entry.key == DEFAULT) else { return Ok(true) };
+    Ok(schema::read::<DefaultRecord>(DEFAULT, &entry.value)?.encrypted)
 }
 
 /// The public key and endpoint that a host publishes for its peers.

@@ -105,6 +105,26 @@ fn compare(registry: &Registry, origin: Option<&HostId>, new: &NetworkPlacement<
     if created_locally || used_locally { LanRelation::Other } else { LanRelation::Unknown }
 }
 
+/// Returns a subnet of `other` that cannot coexist with `subnet` of `network`, if their spaces were chosen separately.
+///
+/// As in [`choose`], subnets on a LAN may overlap, provided that two claims on one address have the same key.
+pub(crate) fn incompatible_overlap(network: &Network, subnet: &Subnet, other: &Network) -> Option<IpNet> {
+    let has_overlay = network.settings.driver.is_overlay() || other.settings.driver.is_overlay();
+    let mut overlapping = other.subnets.iter().filter(|theirs| overlap(&theirs.prefix, &subnet.prefix));
+    overlapping.find(|theirs| has_overlay || !has_same_claims(subnet, theirs)).map(|theirs| theirs.prefix)
+}
+
+/// Returns whether a new subnet in the common part of two overlapping ones would get the same keys from either.
+pub(crate) fn has_same_claims(a: &Subnet, b: &Subnet) -> bool {
+    let common = if a.prefix.contains(&b.prefix) { b.prefix } else { a.prefix };
+    let keys_from = |existing: &Subnet| {
+        let mut new = Subnet::bare(common);
+        new.share_claims(existing);
+        (existing.space.number, new.space.claims)
+    };
+    keys_from(a) == keys_from(b)
+}
+
 pub(crate) fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }

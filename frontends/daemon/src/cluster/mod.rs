@@ -78,7 +78,7 @@ impl Managed {
     }
 
     /// Returns the operator's `choice`, the configured address, the one in use, or the one that reaches `peers`.
-    fn choose_address(&self, choice: Option<&str>, peers: &[IpAddr]) -> Result<Address, ApiError> {
+    pub(crate) fn choose_address(&self, choice: Option<&str>, peers: &[IpAddr]) -> Result<Address, ApiError> {
         let kernel = &*self.kernel;
         let chosen = match choice {
             Some(choice) => {

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::routing::{MethodRouter, delete, get, post};
 use engine::Caller;
 use model::ErrorCode;
-use model::cluster::{InitRequest, JoinRequest, LeaveRequest, RecoverRequest};
+use model::cluster::{InitRequest, JoinRequest, LeaveRequest, Outcome, RecoverRequest};
 
 use crate::app::App;
 use crate::cluster::{Managed, vtep};
@@ -51,9 +51,12 @@ async fn status(State(app): State<App>, caller: Extension<Caller>) -> ApiResult 
 async fn init(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let managed = authorize(&app, caller)?;
     let request = extract::payload::<InitRequest>(body)?;
-    managed.with_address(&app.engine, request.advertise.as_deref(), &[], |own| {
-        managed.cluster.init(own, request.cert_expiry_seconds)
-    })
+    let choice = request.advertise.as_deref();
+    let chosen = choice.map(|choice| managed.choose_address(Some(choice), &[])).transpose()?;
+    if managed.cluster.is_initialized(&request, chosen.map(|address| address.advertised))? {
+        return Ok(response::json(StatusCode::ACCEPTED, &Outcome::default()));
+    }
+    managed.with_address(&app.engine, choice, &[], |own| managed.cluster.init(&request, own))
 }
 
 async fn join(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {

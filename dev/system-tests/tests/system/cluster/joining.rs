@@ -72,7 +72,6 @@ fn rejected_join_changes_nothing_and_keeps_the_token() {
     let error = cluster.assert_fails(0, "cluster token", &["cluster_state", "not in a cluster"]);
     let token = token_in(&advice::run(&cluster.daemons[0], &error, "cluster init"));
     let join = format!("cluster join {token}");
-    cluster.assert_fails(0, "cluster init", &["cluster_state", "already"]);
     cluster.ok(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan");
 
     let altered = |at: usize| {
@@ -127,7 +126,7 @@ fn missing_etcd_is_reported_and_a_client_needs_none() {
     cluster.ok(1, "cluster leave");
     // The last host keeps the cluster's networks.
     until!(cluster.cli(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan").success());
-    advice::follow(&cluster.daemons[0], &cluster.assert_fails(0, "cluster init", &["already"]));
+    cluster.ok(0, "cluster leave");
     assert_eq!(mode(&cluster, 0), "standalone");
     cluster.ok(0, "run --rm --net lan true");
 }
@@ -173,22 +172,60 @@ fn external_store_has_a_status_but_cannot_be_managed() {
 }
 
 #[test]
-fn init_and_join_list_the_overlays_that_stay_unencrypted() {
+fn init_and_join_refuse_an_overlay_that_is_unencrypted_by_accident() {
     let underlay = Underlay::new(2);
     let cluster = managed::encrypting(&underlay, &[]);
-    cluster.ok(0, "network create -d overlay --subnet 10.1.0.0/24 older");
-    cluster.ok(0, "network create -d overlay --subnet 10.2.0.0/24 -o encrypted=false chosen");
+    cluster.ok(0, "network create -d overlay --subnet 10.1.0.0/24 first");
+    cluster.ok(1, "network create -d overlay --subnet 10.2.0.0/24 second");
+    cluster.ok(1, "network create -d overlay --subnet 10.3.0.0/24 -o encrypted=false chosen");
 
+    cluster.assert_fails(0, "cluster init", &["cluster_state", "cleartext: first [", "--encrypted=false"]);
+    cluster.ok(0, "cluster update --encrypted=false");
+    cluster.assert_fails(0, "cluster init --encrypted", &["cleartext: first ["]);
     let init = cluster.cli(0, "cluster init");
-    let join = cluster.cli(1, &format!("cluster join {}", token_in(&init.stdout)));
-    for output in [init, join] {
-        assert!(output.success(), "{output}");
-        assert!(output.stderr.contains("overlay older is not encrypted"), "{output}");
-        assert!(!output.stderr.contains("chosen"), "{output}");
-    }
+    assert!(init.stderr.contains("this host had that turned off"), "{init}");
+
+    // A cluster can start to encrypt later, which only warns.
+    let update = cluster.cli(0, "cluster update --encrypted");
+    assert!(update.stderr.contains("overlay first is not encrypted"), "{update}");
+    let join = format!("cluster join {}", token_in(&init.stdout));
+    let error = cluster.assert_fails(1, &join, &["cluster_state", "cleartext: second ["]);
+    assert_eq!((mode(&cluster, 1), roles(&cluster, 0)), ("standalone".into(), vec!["h0=voter".to_owned()]));
+    advice::run(&cluster.daemons[1], &error, "network rm");
+    cluster.ok(1, &join);
 
     for host in 0..2 {
-        cluster.ok(host, &format!("run -d --name app{host} --net older sleep 1000"));
+        cluster.ok(host, &format!("run -d --name app{host} --net first sleep 1000"));
     }
     until!(cluster.cli(0, "status").stdout.contains("overlay_not_encrypted"));
+    cluster.ok(1, "cluster leave");
+    managed::join(&cluster, 1);
+}
+
+#[test]
+fn repeated_init_and_join_succeed_unless_a_flag_asks_for_a_change() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::encrypting(&underlay, &[]);
+    cluster.ok(0, "network create -d overlay --subnet 10.1.0.0/24 plain");
+    let init = "cluster init --encrypted=false --advertise eth0 --cert-expiry 30d";
+    let join = format!("cluster join {}", token_in(&cluster.ok(0, init)));
+    cluster.ok(1, &join);
+    let pid = etcd_pid(&cluster.daemons[0]);
+
+    for (host, line) in [(0, init), (0, "cluster init"), (1, "cluster init")] {
+        let output = cluster.cli(host, line);
+        assert!(output.success() && output.stdout.contains("nothing needs to be done"), "{output}");
+        assert!(!output.to_string().contains("leave"), "{output}");
+    }
+    assert_eq!((cluster.ok(0, "cluster token ls -q"), etcd_pid(&cluster.daemons[0])), (String::new(), pid));
+    assert!(cluster.ok(0, "cluster init -q").starts_with("tl1-"));
+    cluster.ok(1, &join);
+    assert_eq!(roles(&cluster, 0), ["h0=voter", "h1=learner"]);
+
+    underlay.hosts[0].add_address("eth0", "192.168.56.99/24").unwrap();
+    cluster.assert_fails(0, "cluster init --advertise 192.168.56.99", &["cluster_state", "omit --advertise"]);
+    cluster.assert_fails(0, "cluster init --cert-expiry 1d", &["cluster_state", "omit --cert-expiry"]);
+    let error = cluster.assert_fails(0, "cluster init --encrypted", &["cluster_state"]);
+    advice::follow(&cluster.daemons[0], &error);
+    cluster.ok(0, "cluster init --encrypted");
 }

@@ -8,6 +8,7 @@ mod instructions;
 mod joining;
 mod membership;
 mod nat;
+mod one_lan;
 mod recovery;
 mod repair;
 mod revocation;

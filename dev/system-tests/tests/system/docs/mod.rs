@@ -9,6 +9,7 @@ mod expose;
 mod guides;
 mod lan;
 mod markdown;
+mod older_overlays;
 mod podman;
 mod policy;
 mod policy_recipes;

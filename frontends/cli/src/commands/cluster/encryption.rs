@@ -30,7 +30,7 @@ pub(super) fn update(args: &UpdateArgs, session: &Session) -> Result<(), Error> 
 }
 
 /// Lists the overlays that stay unencrypted although new ones are encrypted, because they existed before.
-pub(super) fn warn_about_older_overlays(session: &Session) -> Result<(), Error> {
+fn warn_about_older_overlays(session: &Session) -> Result<(), Error> {
     let mut daemon = session.daemon()?;
     if !daemon.send(&call::encryption())?.default {
         return Ok(());

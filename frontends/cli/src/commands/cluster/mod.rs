@@ -21,7 +21,7 @@ pub(crate) enum Command {
     /// Create a cluster on this host
     ///
     /// This creates the cluster's certificates, starts its store, and prints the command that adds another host.
-    /// Existing networks and running containers carry over. etcd must be installed.
+    /// Existing networks and running containers carry over. etcd must be installed. Running it again is harmless.
     Init(InitArgs),
     /// Add this host to a cluster
     ///
@@ -131,23 +131,31 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
 }
 
 fn init(args: &InitArgs, session: &Session) -> Result<(), Error> {
-    let request = InitRequest { advertise: args.address.advertise.clone(), cert_expiry_seconds: args.cert_expiry };
-    let view = wait::switch(session, "Starting the store", &call::init_cluster(&request))?;
+    let advertise = args.address.advertise.clone();
+    let request = InitRequest { advertise, cert_expiry_seconds: args.cert_expiry, encrypted: args.encrypted };
+    if session.daemon()?.send(&call::cluster())?.mode == ClusterMode::Managed {
+        return repeat_init(&request, &args.output, session);
+    }
 
-    let encryption = match args.encrypted {
-        Some(encrypted) => session.daemon()?.send(&call::set_encryption_default(encrypted))?,
-        None => session.daemon()?.send(&call::encryption())?,
-    };
-    if !encryption.default && args.encrypted.is_none() {
+    let view = wait::switch(session, "Starting the store", &call::init_cluster(&request))?;
+    if args.encrypted.is_none() && !session.daemon()?.send(&call::encryption())?.default {
         let hint = "run `trunkline cluster update --encrypted`";
         output::warn(&format!("new overlays are not encrypted, because this host had that turned off; hint: {hint}"));
     }
 
-    encryption::warn_about_older_overlays(session)?;
-
     let token = session.daemon()?.send(&call::create_token(&TokenRequest::default()))?;
     let address = view.hosts.iter().find_map(|host| host.address).map(|address| address.to_string());
     args.output.print(&format!("Created a cluster on {}.\n", address.unwrap_or_default()), &token)
+}
+
+/// Lets the daemon compare `request` with the host's cluster. A token is created only for a program that expects one.
+fn repeat_init(request: &InitRequest, format: &TokenOutput, session: &Session) -> Result<(), Error> {
+    session.daemon()?.send(&call::init_cluster(request))?;
+    if format.is_for_programs() {
+        return format.print("", &session.daemon()?.send(&call::create_token(&TokenRequest::default()))?);
+    }
+    output::line("This host is already in a cluster, so nothing needs to be done.")?;
+    output::line("To add a host, run `trunkline cluster token` on a voter or learner.")
 }
 
 fn join(args: &JoinArgs, session: &Session) -> Result<(), Error> {
@@ -163,8 +171,7 @@ fn join(args: &JoinArgs, session: &Session) -> Result<(), Error> {
         let note = host.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
         output::line(&format!("Joined the cluster as a {}{note}.", host.role))?;
     }
-    status::print_summary(&view)?;
-    encryption::warn_about_older_overlays(session)
+    status::print_summary(&view)
 }
 
 fn leave(args: &LeaveArgs, session: &Session) -> Result<(), Error> {

@@ -93,6 +93,10 @@ fn row(token: &TokenView) -> Vec<String> {
 }
 
 impl TokenOutput {
+    pub(super) fn is_for_programs(&self) -> bool {
+        self.quiet || matches!(self.format, TableOrJson::Json)
+    }
+
     pub(super) fn print(&self, heading: &str, token: &JoinToken) -> Result<(), Error> {
         let JoinToken { id, token: text, expires, client_only } = token;
         if self.quiet {
