@@ -236,6 +236,7 @@ pub(super) fn remove_subnet(spec: &mut NetworkSpec, subnet: IpNet) {
 /// Rejects driver options that differ from those of the existing `network`, because they would have no effect.
 fn check_options(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     let kind = network.settings.driver.kind();
+    option::reject_ignored_protection(kind, &spec.options)?;
     let (mut requested, _) = option::normalize(kind, &spec.options)?;
     let (mut configured, _) = option::normalize(kind, &network.options)?;
     configured.insert("dns", network.settings.dns.to_string());

@@ -23,7 +23,12 @@ fn owner(runtime: Runtime, container: &str) -> Owner {
 }
 
 /// Attaches `container` with a definition, and returns the state of its interface.
-fn attach(host: &TestHost, runtime: Runtime, container: &str, definition: &NetworkSpec) -> Result<String, Error> {
+pub(crate) fn attach(
+    host: &TestHost,
+    runtime: Runtime,
+    container: &str,
+    definition: &NetworkSpec,
+) -> Result<String, Error> {
     let endpoint = EndpointSpec { owner: Some(owner(runtime, container)), ..EndpointSpec::default() };
     let target = Target::Path(host.sandbox(container).path);
     host.engine().connect("n", &ConnectRequest { target, endpoint, define: Some(definition.clone()) })?;

@@ -53,6 +53,7 @@ mod ordering;
 mod policy_addresses;
 mod policy_records;
 mod probes;
+mod protections;
 mod repeated_addresses;
 mod route_export;
 mod runtime_plugins;

@@ -2,12 +2,14 @@
 
 mod declaration;
 mod given;
+pub(crate) mod protection;
 mod table;
 
 use std::collections::BTreeMap;
 
 pub use declaration::{DriverOption, Update, Values};
 pub(crate) use given::Given;
+pub use protection::reject_ignored_protection;
 pub use table::*;
 
 use crate::{DriverKind, Error};
@@ -47,17 +49,6 @@ pub fn reject_runtime_options(given: &BTreeMap<String, String>) -> Result<(), Er
         Some(option) => Err(option.misuse_error()),
         None => Ok(()),
     }
-}
-
-/// Fails if an option that is about to be ignored asks for encryption, because the user would rely on it.
-fn reject_ignored_encryption(key: &str, value: &str) -> Result<(), Error> {
-    if key.rsplit('.').next().map(canonical_key) != Some(ENCRYPTED.key) || ENCRYPTED.values_match(value, "false") {
-        return Ok(());
-    }
-    Err(Error::Options(format!(
-        "option {} would not encrypt this network; hint: use the overlay driver with -o encrypted",
-        key.escape_debug()
-    )))
 }
 
 /// Returns the option with this key or alias.
@@ -110,7 +101,7 @@ pub fn normalize(
 
     for (key, value) in given {
         let Some(known) = find(key) else {
-            warnings.push(ignore_unknown(driver, key, value)?);
+            warnings.push(ignore_unknown(driver, key)?);
             continue;
         };
 
@@ -121,7 +112,6 @@ pub fn normalize(
                      the macvlan driver"
                 )));
             }
-            reject_ignored_encryption(key, value)?;
             warnings.push(format!("ignoring option {key}, which applies only to {}", known.drivers.join(" and ")));
             continue;
         }
@@ -140,10 +130,9 @@ pub fn normalize(
 }
 
 /// Returns the warning for an option that no driver has, or an error if it cannot be ignored.
-fn ignore_unknown(driver: DriverKind, key: &str, value: &str) -> Result<String, Error> {
+fn ignore_unknown(driver: DriverKind, key: &str) -> Result<String, Error> {
     // Docker's built-in drivers ignore each other's options, so only warn about these.
     if key.starts_with(DOCKER_PREFIX) {
-        reject_ignored_encryption(key, value)?;
         return Ok(format!("ignoring unsupported Docker option {}", key.escape_debug()));
     }
 

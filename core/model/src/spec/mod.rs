@@ -94,6 +94,7 @@ impl NetworkSpec {
         let name = Name::new(NameKind::Network, &self.name)?;
         let kind = if self.driver.is_empty() { DriverKind::Macvlan } else { self.driver.parse()? };
         let (options, mut warnings) = option::normalize(kind, &self.options)?;
+        option::reject_ignored_protection(kind, &self.options)?;
         let given = &Given(options);
 
         let parent = Parent::parse(

@@ -108,6 +108,7 @@ impl NetworkUpdate {
     }
 
     fn change_options(&self, network: &mut Network) -> Result<(), Error> {
+        option::reject_ignored_protection(network.settings.driver.kind(), &self.options)?;
         // Reject a mistyped key, which would otherwise remove nothing.
         let removed = self.remove_options.iter().map(|key| (key.clone(), String::new())).collect();
         option::normalize(network.settings.driver.kind(), &removed)?;
@@ -195,6 +196,10 @@ fn range_text(subnet: &Subnet) -> String {
 
 /// Returns the definition that would create `network`, without its labels and reserved addresses.
 pub fn spec_of(network: &Network) -> NetworkSpec {
+    // Earlier versions stored protections that the driver ignores, and such a network must stay usable.
+    let mut options = network.options.clone();
+    options.retain(|key, value| option::protection::alternative(network.settings.driver.kind(), key, value).is_none());
+
     let subnets = &network.subnets;
     NetworkSpec {
         name: network.name.to_string(),
@@ -209,7 +214,7 @@ pub fn spec_of(network: &Network) -> NetworkSpec {
             .collect(),
         ip_ranges: subnets.iter().flat_map(|subnet| &subnet.ranges).map(ToString::to_string).collect(),
         internal: network.settings.internal,
-        options: network.options.clone(),
+        options,
         ..NetworkSpec::default()
     }
 }

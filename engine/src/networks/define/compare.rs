@@ -68,6 +68,17 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
     subnet_difference(network, definition)
 }
 
+/// Describes a protection that `definition` asks for and `network` lacks. Such a definition must not count as outdated.
+pub(super) fn missing_protection(network: &Network, definition: &Resolved) -> Option<String> {
+    let actual = &network.settings;
+    let requested = &definition.settings;
+    if requested.guard && !actual.guard {
+        return Some("its option guard is false, not true".into());
+    }
+    let trusts_any_server = actual.dhcp_client.servers.is_empty() && !requested.dhcp_client.servers.is_empty();
+    trusts_any_server.then(|| "it lacks the option dhcp_servers".into())
+}
+
 /// Returns the settings of `network` as a base for comparison. It omits the labels and reserved addresses that
 /// `definition` does not mention, because they do not conflict with it.
 fn implied_definition(network: &Network, definition: &Definition) -> Definition {

@@ -78,8 +78,8 @@ pub(crate) fn ensure_network(
 
         let (network, warnings) = match action {
             Action::Use(network) => (network, Vec::new()),
-            Action::UseOutdated(network) => outdated(network, "the network has been updated since"),
-            Action::Update(network, definition) => update(cx, managers, network, &definition)?,
+            Action::UseOutdated(network) => outdated(network, &resolved, "the network has been updated since")?,
+            Action::Update(network, definition) => update(cx, managers, network, &definition, &resolved)?,
             Action::Replace(network, _) => {
                 remove_for_replacement(cx, managers, &network, &resolved)?;
                 continue;
@@ -124,7 +124,8 @@ pub(crate) fn plan_definition(cx: &Context, spec: &NetworkSpec) -> Result<Action
 pub(crate) fn check_joinable(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     let (spec, resolved) = resolve(cx, spec)?;
     let definition = Definition::new(&resolved.subnets, &BTreeMap::new(), &spec.options);
-    if let Some(difference) = compare::fixed_difference(cx, network, &resolved) {
+    let difference = compare::fixed_difference(cx, network, &resolved);
+    if let Some(difference) = difference.or_else(|| compare::missing_protection(network, &resolved)) {
         return Err(mismatch(network, Some(difference)));
     }
 
@@ -248,11 +249,15 @@ fn mismatch(network: &Network, difference: Option<String>) -> Error {
     Error::NetworkMismatch { network: network.name.to_string(), difference: difference.unwrap_or_default() }
 }
 
-fn outdated(network: Network, reason: &str) -> (Network, Vec<String>) {
+fn outdated(network: Network, resolved: &Resolved, reason: &str) -> Result<(Network, Vec<String>), Error> {
+    if let Some(difference) = compare::missing_protection(&network, resolved) {
+        return Err(mismatch(&network, Some(difference)));
+    }
+
     let warning =
         format!("using the current settings of network {} instead of this definition: {reason}", network.name);
     tracing::warn!("{warning}");
-    (network, vec![warning])
+    Ok((network, vec![warning]))
 }
 
 /// Returns whether a container can attach although its definition could not be applied: it worked before, or the
@@ -268,12 +273,13 @@ fn update(
     managers: &Managers,
     network: Network,
     definition: &Definition,
+    resolved: &Resolved,
 ) -> Result<(Network, Vec<String>), Error> {
     let edit = |network: &Network| history::apply_definition(network, definition, cx.records.origin());
     match update::edit_network(cx, managers, &network, &edit, false) {
         Ok(updated) => Ok((cx.registry.lock().network(updated.id.as_str())?.clone(), updated.warnings)),
         Err(error) if can_proceed_without_update(&network, definition, &error) => {
-            Ok(outdated(network, &error.to_string()))
+            outdated(network, resolved, &error.to_string())
         }
         Err(error) => Err(error),
     }
