@@ -29,7 +29,7 @@ impl Target {
     pub fn of_service(service: &Service) -> Self {
         let container = &service.container;
         let forwards = forwards(&service.published, service.web);
-        let labels = Labels::default().with_container_labels(&container.labels).unwrap_or_default();
+        let labels = Labels::default().with_container_labels(&container.labels, |_| false).unwrap_or_default();
         Self {
             exposed: ExposedTarget { service: container.key(), runtime: Some(container.runtime), forwards },
             container: Container {

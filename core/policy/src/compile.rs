@@ -83,6 +83,12 @@ impl Compiled {
         self.policies.is_empty()
     }
 
+    /// Returns whether a policy selects by the label `key` in a way that needs even the values that look secret.
+    pub fn needs_secret(&self, key: &str) -> bool {
+        let mut selectors = self.policies.iter().flat_map(|it| it.peer_selectors().into_iter().chain([&it.selector]));
+        selectors.any(|selector| selector.needs_secret(key))
+    }
+
     /// Returns whether any policy applies to the network with this name.
     pub fn covers(&self, network: &str) -> bool {
         self.policies.iter().any(|policy| policy.covers(network))

@@ -37,7 +37,7 @@ pub mod view;
 pub use compile::Compiled;
 pub use disjoint::Block;
 pub use evaluate::{Packet, Verdict, evaluate};
-pub use parse::{MAX_COMBINATIONS, MAX_FILE_BYTES, ParseError, parse};
+pub use parse::{MAX_COMBINATIONS, MAX_FILE_BYTES, ParseError, parse, parse_stored};
 pub use policy::{Direction, Peer, Policy, Rule, Subnets};
 pub use selector::{Identity, Selector, Workload};
 pub use services::Services;

@@ -89,6 +89,11 @@ impl Selector {
         }
     }
 
+    /// Returns whether the selector compares the label `key` with a value that looks secret.
+    pub(crate) fn needs_secret(&self, key: &str) -> bool {
+        self.0.iter().any(|it| matches!(&it.key, Key::Label(own) if own == key && it.operator.needs_secret(key)))
+    }
+
     /// Returns whether the selector has a requirement on namespace labels that no declared namespace meets.
     pub fn lacks_namespace(&self) -> bool {
         self.0.iter().any(|it| matches!(&it.key, Key::NamespaceLabel(_, found) if found.is_empty()))
@@ -108,6 +113,7 @@ impl Requirement {
             Key::Namespace => namespace,
             Key::NamespaceLabel(_, found) => return Some(found.contains(namespace)),
             Key::Label(key) => match labels.get(key) {
+                Some(value) if value.ends_with(Labels::OMITTED) && self.operator.needs_secret(key) => return None,
                 Some(value) => value,
                 None if labels.contains_key(Labels::UNKNOWN) => return None,
                 None => return Some(self.operator.accepts(None)),
@@ -124,6 +130,11 @@ impl Requirement {
 }
 
 impl Operator {
+    fn needs_secret(&self, key: &str) -> bool {
+        let (Operator::In(values) | Operator::NotIn(values)) = self else { return false };
+        values.iter().any(|value| Labels::looks_secret(key, value))
+    }
+
     fn accepts(&self, value: Option<&str>) -> bool {
         match self {
             Operator::In(values) => value.is_some_and(|value| values.contains(value)),

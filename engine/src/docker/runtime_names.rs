@@ -224,7 +224,8 @@ pub(crate) fn identify(
     let Some(current) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
 
     let mut named = renamed(current.clone());
-    match labels.map(|labels| current.options.labels.with_container_labels(labels)) {
+    let is_selected = |key: &str| managers.policy.needs_secret(cx, key);
+    match labels.map(|labels| current.options.labels.with_container_labels(labels, is_selected)) {
         Some(Ok(labels)) => {
             named.options.labels = labels;
             named.identified = true;

@@ -1,6 +1,6 @@
 //! Tests how policies are stored: atomic changes, and recovery from lost or invalid records.
 
-use model::ErrorCode;
+use model::{EndpointId, ErrorCode, Labels};
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
 use serde_json::Value;
 use store::{Store, Txn};
@@ -174,4 +174,62 @@ fn policies_follow_a_host_into_and_out_of_a_cluster() {
     transfer::to_standalone(&*joining.local, false).unwrap();
     joining.restart_standalone();
     assert_eq!(names(joining), ["own", "shared"]);
+}
+
+#[test]
+fn key_without_a_value_is_refused_where_it_widens_access_but_stays_valid_in_the_store() {
+    let peer = |peer: &str| format!("ingress: [{{from: [{{{peer}}}]}}]");
+    // Each spec has a `?` for the missing value, and is followed by the explicit value that means the same.
+    for (spec, explicit) in [
+        ("ingress: [{from: ?}]".to_owned(), "[]"),
+        ("egress: [{to: ?}]".to_owned(), "[]"),
+        ("ingress: [{ports: ?}]".to_owned(), "[]"),
+        ("ingress: [{ports: [{protocol: ?}]}]".to_owned(), "TCP"),
+        ("egress: ?".to_owned(), "[]"),
+        (peer("ipBlock: {cidr: 10.0.0.0/8, except: ?}"), "[]"),
+        (peer("internet: {except: ?}"), "[]"),
+        (peer("podSelector: {matchLabels: ?}"), "{}"),
+        (peer("containerSelector: {matchExpressions: ?}"), "[]"),
+        (peer("namespaceSelector: {matchLabels: ?}"), "{}"),
+    ] {
+        let cluster = Cluster::new(1);
+        let host = &cluster.hosts[0];
+        let source = document("p", &spec.replace('?', "null"));
+        assert_error(&apply(host, &source).unwrap_err(), ErrorCode::InvalidPolicy, &["line 5", "needs a value"]);
+
+        let record = serde_json::json!({"generation": 1, "policies": [source]});
+        cluster.server.store().commit(Txn::new().put(KEY, record.to_string())).unwrap();
+        until!(names(host) == ["p"]);
+        apply(host, &document("q", "")).unwrap();
+        let change = apply(host, &document("p", &spec.replace('?', explicit))).unwrap().policies.remove(0);
+        assert_eq!((change.action, change.added.len(), change.removed.len()), (PolicyAction::Updated, 0, 0), "{spec}");
+    }
+}
+
+#[test]
+fn label_that_looks_secret_is_recorded_only_if_a_policy_selects_by_it() {
+    const LONG: &str = "0123456789abcdef0123456789abcdef";
+    let host = &TestHost::standalone();
+    host.engine().create_network(&spec("macvlan", "lan", &["10.9.0.0/24"], &[("parent", "eth0")])).unwrap();
+    let start = |name: &str, labels: &[(&str, &str)]| {
+        let id = host.attach("lan", name).unwrap().id;
+        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        host.engine().describe_container(&id, Some(&labels), false).unwrap();
+        id
+    };
+    let view = |id: &EndpointId| host.engine().endpoints().into_iter().find(|endpoint| endpoint.id == *id).unwrap();
+
+    let early = start("early", &[("tenant.key", LONG), ("tsdproxy.authkey", LONG), ("auth", "required")]);
+    assert_eq!(Vec::from_iter(view(&early).labels.values()), ["required", Labels::OMITTED, Labels::OMITTED]);
+
+    apply(host, &document("p", &format!("containerSelector: {{matchLabels: {{tenant.key: {LONG}}}}}"))).unwrap();
+    let late = start("late", &[("tenant.key", LONG), ("tsdproxy.authkey", LONG)]);
+    let other = start("other", &[("tenant.key", &LONG.replace('0', "1"))]);
+    assert_eq!(Vec::from_iter(view(&late).labels.values()), [LONG, Labels::OMITTED]);
+
+    host.engine().policies().sync(0).unwrap();
+    let selecting = |id| view(id).policy.map(|policy| policy.policies.len());
+    // The first container's value is unknown, so it is isolated although no policy is certain to select it.
+    assert_eq!([&early, &late, &other].map(selecting), [Some(0), Some(1), None]);
+    assert!(host.findings().concat().contains("label tenant.key"), "{:?}", host.findings());
 }

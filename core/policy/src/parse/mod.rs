@@ -2,6 +2,7 @@
 //!
 //! The fields and their defaults are those of `NetworkPolicy` in `networking.k8s.io/v1`, with some additions.
 
+mod missing_values;
 mod rule;
 mod selector;
 mod yaml;
@@ -47,8 +48,24 @@ const METADATA: &[&str] = &[
 /// Parses a file with one or more YAML documents, each of which is a policy, a namespace or a list of those.
 ///
 /// # Errors
-/// Returns the first problem and its line. A file without policies is an error.
+/// Returns the first problem and its line. A file without policies is an error, and so is a key without a value if
+/// that widens access.
 pub fn parse(text: &str) -> Result<Vec<Policy>, ParseError> {
+    let policies = parse_stored(text)?;
+    for (first_line, source) in documents(&normalize(text)?) {
+        if let Some(root) = yaml::read(&source, first_line)? {
+            missing_values::check(&root)?;
+        }
+    }
+    Ok(policies)
+}
+
+/// Parses a policy that some version has accepted. This must never become stricter, because one error would make all
+/// stored policies invalid.
+///
+/// # Errors
+/// Fails like [`parse()`], except that it reads a key without a value as absent.
+pub fn parse_stored(text: &str) -> Result<Vec<Policy>, ParseError> {
     let text = normalize(text)?;
 
     let mut policies = Vec::new();
@@ -127,10 +144,8 @@ fn strip_marker(line: &str) -> Option<&str> {
 
 /// Reads an object's kind. Another kind of object is a more useful error than its unknown fields.
 fn kind(root: &Node) -> Result<Option<&str>, ParseError> {
-    let entries = root.entries("a policy")?;
-    let Some((.., node)) = entries.into_iter().find(|(key, ..)| *key == "kind") else {
-        return Ok(None);
-    };
+    root.entries("a policy")?;
+    let Some(node) = root.child("kind") else { return Ok(None) };
     match node.text("kind")? {
         kind @ ("NetworkPolicy" | "Namespace" | "List" | "NetworkPolicyList") => Ok(Some(kind)),
         _ => Err(node.error("kind must be NetworkPolicy, Namespace or List")),
@@ -144,7 +159,7 @@ fn read_list(root: &Node, names: &mut BTreeSet<String>) -> Result<Vec<Policy>, P
     let mut policies = Vec::new();
     for item in fields.list("items")? {
         let policy = read_object(item, &format!("{}\n", item.to_yaml(0).trim()), names)?;
-        let is_stable = parse(&policy.source).is_ok_and(|again| again == std::slice::from_ref(&policy));
+        let is_stable = parse_stored(&policy.source).is_ok_and(|again| again == std::slice::from_ref(&policy));
         if !is_stable {
             return Err(item.error("the item is too large, or has a key that is not text"));
         }

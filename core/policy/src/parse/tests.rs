@@ -80,6 +80,7 @@ fn invalid_specs_are_rejected_at_their_line() {
         ("  egress:\n  - ports:\n    - endPort: 1", "needs a port"),
         ("  egress:\n  - ports:\n    - protocol: ICMP\n      port: 8", "has no ports"),
         ("  egress:\n  - ports:\n    - protocol: 256", "unknown protocol"),
+        ("  ingress:\n  - ports: [{port: 1}]\n    from: # web", "write `from: []` to allow everyone"),
         ("  ingress: &a []\n  egress: *a", "aliases"),
         ("  ingress: !!seq []", "tags"),
         ("  ingress: []\n\0  egress: []", "invalid character"),
@@ -98,6 +99,7 @@ fn invalid_files_are_rejected_at_their_line() {
     assert_rejected("# nothing\n---\n", 1, "no policies");
     assert_rejected("apiVersion: v1\nitems: []\nkind: Pod\n", 3, "kind must be");
     assert_rejected(&valid.replace("trunkline/v1", "v2"), 1, "apiVersion must be");
+    assert_rejected(&valid.replace("name: p", "name: p, namespace: null"), 3, "namespace needs a value");
     assert_rejected(HEADER, 4, "needs a value for spec");
     assert_rejected(&format!("{valid}---\n{valid}"), 9, "defined twice");
     assert_rejected(&format!("{valid}{valid}"), 6, "duplicate key");
@@ -125,6 +127,8 @@ fn defaults_are_those_of_kubernetes() {
     for (spec, expected) in [
         ("podSelector: {}", "isolate ingress"),
         ("egress: []", "isolate ingress"),
+        ("{podSelector: {matchLabels: null}, policyTypes: null, ingress: null}", "isolate ingress"),
+        ("{podSelector: null, policyTypes: [Egress], egress: null}", "isolate egress"),
         ("policyTypes: [Egress]", "isolate egress"),
         ("ingress: [{}]", &format!("isolate ingress; allow ingress {all}")),
         ("ingress: [{from: [], ports: []}]", &format!("isolate ingress; allow ingress {all}")),
@@ -202,6 +206,7 @@ items:
     let admitted = |rule| ["ops", "shop", "undeclared"].map(|namespace| admits(rule, namespace));
     assert_eq!([admitted(&rules[0]), admitted(&rules[1])], [[true, false, false], [false, true, false]]);
     assert_rejected(&file.replace("podSelector", "podSelecter"), 15, "unknown field");
+    assert_rejected(&file.replace("matchLabels: {team: a}", "matchLabels: null"), 17, "needs a value");
 }
 
 #[test]

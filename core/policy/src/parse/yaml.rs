@@ -146,6 +146,16 @@ impl Node {
         }
     }
 
+    /// Returns the items of a list. Any other node has none.
+    pub(super) fn items(&self) -> &[Node] {
+        self.list("").unwrap_or_default()
+    }
+
+    /// Returns the value of `field`, if this is a mapping that has it.
+    pub(super) fn child(&self, field: &str) -> Option<&Node> {
+        self.entries("").ok()?.into_iter().find(|(text, ..)| *text == field).map(|(.., value)| value)
+    }
+
     /// Returns the text, key and value of each entry of a mapping. Fails if a key is repeated.
     pub(super) fn entries(&self, name: &str) -> Result<Vec<(&str, &Node, &Node)>, ParseError> {
         let Value::Map(entries) = &self.value else { return Err(self.error(format!("{name} must be a mapping"))) };

@@ -78,7 +78,7 @@ impl PolicyManager {
             let is_in_doubt = identity.container.is_none()
                 || compiled.policies().iter().any(|policy| policy.may_select(&identity) && !policy.selects(&identity));
             if is_in_doubt {
-                let problem = format!("network policies deny its traffic, because {}", doubt(endpoint));
+                let problem = format!("network policies deny its traffic, because {}", doubt(&compiled, endpoint));
                 found.push(findings::endpoint_finding(FindingCode::PolicyIdentityUnknown, endpoint, problem));
             }
         }
@@ -132,8 +132,11 @@ impl PolicyManager {
                     continue;
                 };
                 if let Some(endpoint) = cx.registry.lock().endpoints.get(id) {
-                    let problem =
-                        format!("policy {} does not count it as {peer}, because {}", policy.name, doubt(endpoint));
+                    let problem = format!(
+                        "policy {} does not count it as {peer}, because {}",
+                        policy.name,
+                        doubt(&compiled, endpoint)
+                    );
                     found.push(findings::endpoint_finding(FindingCode::PolicyPeerUnverified, endpoint, problem));
                 }
             }
@@ -143,9 +146,14 @@ impl PolicyManager {
 }
 
 /// Explains why a selector cannot decide about an endpoint.
-fn doubt(endpoint: &Endpoint) -> &'static str {
+fn doubt(compiled: &Compiled, endpoint: &Endpoint) -> String {
+    let mut omitted = endpoint.options.labels.iter().filter(|(_, value)| value.ends_with(Labels::OMITTED));
+    if let Some((key, _)) = omitted.find(|(key, _)| compiled.needs_secret(key)) {
+        return format!("its label {key} was not recorded; hint: restart the container, or select by another label");
+    }
+
     let has_unknown_labels = endpoint.options.labels.contains_key(Labels::UNKNOWN);
-    if !endpoint.is_identified() || (has_unknown_labels && endpoint.is_docker()) {
+    let reason = if !endpoint.is_identified() || (has_unknown_labels && endpoint.is_docker()) {
         "its name and labels are unknown; hint: check that the daemon can reach Docker's API, and that the \
          container has at most 8 KiB of labels"
     } else if !has_unknown_labels {
@@ -155,7 +163,8 @@ fn doubt(endpoint: &Endpoint) -> &'static str {
         "its labels are unknown; hint: declare them in the pod's network annotation, under cni-args"
     } else {
         "its labels are unknown; hint: run `systemctl enable --now podman.socket`"
-    }
+    };
+    reason.to_owned()
 }
 
 fn describe(compiled: &Compiled, identity: &Identity) -> Option<EndpointPolicy> {

@@ -1,7 +1,7 @@
 //! The store record that holds all policies.
 //!
 //! With a single record, any number of policies change in one transaction, and no host sees half of a change. The
-//! record keeps each policy as the user wrote it, so the same parser validates files and records.
+//! record keeps each policy as the user wrote it, so the same parser reads files and records.
 
 use model::ErrorCode;
 use policy::{MAX_COMBINATIONS, Policy};
@@ -39,7 +39,7 @@ impl PolicyRecord {
         let Stored { generation, policies: sources } = schema::read(POLICY, value)?;
         let mut policies = Vec::new();
         for source in sources {
-            let parsed = policy::parse(&source).map_err(|error| invalid(&error.to_string()))?;
+            let parsed = policy::parse_stored(&source).map_err(|error| invalid(&error.to_string()))?;
             policies.extend(parsed);
         }
 

@@ -70,6 +70,11 @@ impl PolicyManager {
         self.source.compiled(cx).needs_identity(network.name.as_str())
     }
 
+    /// Returns whether the values of the label `key` must be recorded even if they look secret.
+    pub(crate) fn needs_secret(&self, cx: &Context, key: &str) -> bool {
+        self.source.compiled(cx).needs_secret(key)
+    }
+
     /// Installs all rules that can precede the interfaces of a Docker container. An error rejects the container.
     pub(crate) fn protect_on_join(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.enforce_endpoint(cx, network, endpoint)?;
