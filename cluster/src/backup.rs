@@ -2,7 +2,8 @@
 //!
 //! Both contain the store's records instead of etcd's files, so any version of etcd can restore them.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use crate::trust::signed::Unverified;
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// The number of snapshots that each member keeps, which covers three days.
 const SNAPSHOTS_KEPT: usize = 12;
+/// The size above which a file cannot be a backup. A container takes a few KiB.
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// The contents of a backup or snapshot file.
 #[derive(Serialize, Deserialize)]
@@ -70,7 +73,16 @@ impl Backup {
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
-        let bytes = fs::read(path).map_err(Error::io("read", path))?;
+        let hint = "use a file from `trunkline cluster backup`";
+        let file = File::open(path).map_err(Error::io("read", path))?;
+        if file.metadata().map_err(Error::io("read", path))?.len() > MAX_FILE_BYTES {
+            let message = format!("{} is larger than any cluster backup; hint: {hint}", path.display());
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+
+        // A device or a pipe does not report its size.
+        let mut bytes = Vec::new();
+        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(Error::io("read", path))?;
         let file: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
         let format = file["trunkline_cluster_backup"].as_u64().unwrap_or(FORMAT);
         store::check_format(path.display(), format)
@@ -78,7 +90,6 @@ impl Backup {
 
         serde_json::from_slice(&bytes).map_err(|_| {
             let path = path.display();
-            let hint = "use a file from `trunkline cluster backup`";
             Error::new(
                 ErrorCode::InvalidArgument,
                 format!("{path} is damaged or is not a cluster backup; hint: {hint}"),
@@ -141,5 +152,13 @@ mod tests {
         assert_eq!((kept.len(), &kept[0]), (SNAPSHOTS_KEPT, &old(2)));
         assert!(Backup::read(kept.last().unwrap()).is_ok());
         assert!(Backup::read(&old(2)).is_err());
+    }
+
+    #[test]
+    fn huge_file_is_refused_by_its_size() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(300_000_000).unwrap();
+        let error = Backup::read(file.path()).err().unwrap();
+        assert!(error.message.contains("larger than"), "{error}");
     }
 }

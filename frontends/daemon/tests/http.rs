@@ -427,7 +427,7 @@ fn export_returns_shared_records_as_json_lines() {
         true
     };
     fixture.client().lines(&call::export(), None, read).unwrap();
-    assert_eq!(lines[0], "{\"trunkline_store\":3}");
+    assert_eq!(lines[0], "{\"trunkline_store\":3 }");
     assert!(lines.iter().any(|line| line.starts_with("{\"key\":\"network-name/mcv/\"")), "{lines:?}");
     assert!(!lines.iter().any(|line| line.contains("host-id")), "{lines:?}");
     let empty = Redb::in_memory().unwrap();

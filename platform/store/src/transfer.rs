@@ -3,13 +3,17 @@
 //! The first line is a header with the format version. Each following line is one entry:
 //!
 //! ```text
-//! {"trunkline_store":3}
-//! {"key":"network/n1/","value":{"name":"demonet"}}
+//! {"trunkline_store":3 }
+//! {"key":"network/n1/","value":{"name":"demonet"} }
 //! {"key":"x","base64":"/w=="}
 //! ```
 //!
 //! JSON values are embedded verbatim for readability, and other values are base64-encoded. Leased keys
 //! are omitted because the running processes that own them write them again.
+//!
+//! Every line but the last has a space before its closing brace, so a file that was cut after a whole line does not
+//! look complete. A count or a final record would be plainer, but earlier versions reject unknown fields and lines,
+//! and must read these files after a rollback. Their own files have no such spaces.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
@@ -21,6 +25,8 @@ use serde_json::value::RawValue;
 
 use crate::{Change, Entry, Error, FORMAT, MAX_BYTES, MAX_OPERATIONS, Store, Txn, check_format};
 
+/// The end of a line that another one follows.
+const CONTINUED: &str = " }";
 /// Maximum number of conflicting records listed in an error message.
 const MAX_LISTED_CONFLICTS: usize = 20;
 /// Maximum line length in bytes, enough for a key and the largest value in base64.
@@ -135,18 +141,19 @@ pub fn export(
 /// # Errors
 /// Fails if the output cannot be written.
 pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result<usize, Error> {
-    let header = serde_json::to_string(&Header { trunkline_store: FORMAT }).map_err(write_error)?;
-    writeln!(to, "{header}").map_err(write_error)?;
-
+    let mut line = serde_json::to_string(&Header { trunkline_store: FORMAT }).map_err(write_error)?;
     let mut written = 0;
     for Entry { key, value, .. } in entries {
+        line.pop();
+        writeln!(to, "{line}{CONTINUED}").map_err(write_error)?;
+
         let json = embeddable_json(&value);
         let base64 = if json.is_none() { Some(STANDARD.encode(&value)) } else { None };
-        let line = serde_json::to_string(&Line { key, value: json, base64 }).map_err(write_error)?;
-        writeln!(to, "{line}").map_err(write_error)?;
+        line = serde_json::to_string(&Line { key, value: json, base64 }).map_err(write_error)?;
         written += 1;
     }
 
+    writeln!(to, "{line}").map_err(write_error)?;
     to.flush().map_err(write_error)?;
     Ok(written)
 }
@@ -250,26 +257,29 @@ fn commit_changes(
 /// Parses and validates an export file, and returns its keys and values.
 ///
 /// # Errors
-/// Fails if the input cannot be read, or a line is invalid or too long. The error names that line.
+/// Fails if the input cannot be read or was cut short, or a line is invalid or too long. The error names that line.
 pub fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut entries = BTreeMap::new();
     let mut text = String::new();
     for number in 1.. {
         let invalid = |reason: String| Error::Invalid { object: format!("line {number}"), reason };
+        let is_expected = text.trim_end().ends_with(CONTINUED);
         text.clear();
         // Bound the line length so that arbitrary input cannot exhaust memory.
         let mut limited = std::io::Read::take(&mut from, MAX_LINE_BYTES);
         let length = limited.read_line(&mut text).map_err(|error| invalid(error.to_string()))?;
         match length as u64 {
             0 if number == 1 => return Err(invalid("input is empty, expected a store export header".to_owned())),
+            0 if is_expected => return Err(invalid("the export was cut short; hint: use a complete copy".to_owned())),
             0 => break,
             MAX_LINE_BYTES => return Err(invalid(format!("exceeds the limit of {MAX_LINE_BYTES} bytes"))),
             _ => {}
         }
 
         if number == 1 {
-            let header: Header = serde_json::from_str(&text)
-                .map_err(|error| invalid(format!("invalid store export header: {}", sanitized_message(&error))))?;
+            // The parser's message would quote a file that was passed by mistake, which may contain a key.
+            let header: Header =
+                serde_json::from_str(&text).map_err(|_| invalid("invalid store export header".to_owned()))?;
             check_format("the export", header.trunkline_store)?;
             continue;
         }
@@ -331,7 +341,7 @@ mod tests {
     fn export_and_import_round_trip() {
         let from = filled();
         let file = exported(&from);
-        assert!(file.starts_with(b"{\"trunkline_store\":3}\n"));
+        assert!(file.starts_with(b"{\"trunkline_store\":3 }\n"));
         let to = Redb::in_memory().unwrap();
         let imported = import(&to, ImportMode::Empty, &file[..]).unwrap();
         assert_eq!((imported.written, imported.same), (108, 0));
@@ -416,5 +426,28 @@ mod tests {
             assert!(contents(&to).is_empty());
         }
         assert_eq!(import(&to, ImportMode::Empty, header.as_bytes()).unwrap(), Imported::default());
+    }
+
+    #[test]
+    fn file_that_was_cut_anywhere_changes_nothing() {
+        let store = Redb::in_memory().unwrap();
+        store.commit(Txn::new().put("a", "{ }").put("b", "not json").put("c", "{ }")).unwrap();
+        let file = exported(&store);
+        let before = store.list("").unwrap();
+        let replace = ImportMode::Replace { replaced: |_| true };
+        // Only the final newline is optional.
+        for length in 0..file.len() - 1 {
+            assert!(import(&store, replace, &file[..length]).is_err(), "{length} bytes");
+        }
+        assert_eq!(import(&store, replace, &file[..file.len() - 1]).unwrap().same, 3);
+        assert_eq!(store.list("").unwrap(), before);
+    }
+
+    #[test]
+    fn files_are_the_same_json_as_those_of_earlier_versions() {
+        let earlier = "{\"trunkline_store\":3}\n{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\",\"value\":2}\n";
+        let store = Redb::in_memory().unwrap();
+        assert_eq!(import(&store, ImportMode::Empty, earlier.as_bytes()).unwrap().written, 2);
+        assert_eq!(String::from_utf8(exported(&store)).unwrap().replace(' ', ""), earlier);
     }
 }
