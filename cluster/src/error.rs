@@ -40,6 +40,11 @@ impl Error {
         move |error| Self::new(ErrorCode::Internal, format!("failed to {operation}: {error}"))
     }
 
+    /// Replaces the error of a PEM parser, which can quote a whole private key.
+    pub(crate) fn invalid_pem(what: &str) -> Self {
+        Self::new(ErrorCode::Internal, format!("failed to parse {what}: invalid PEM"))
+    }
+
     /// Returns the message without its hint.
     pub(crate) fn cause(&self) -> &str {
         model::split_hint(&self.message).0
@@ -60,7 +65,10 @@ impl From<engine::Error> for Error {
 
 impl From<rcgen::Error> for Error {
     fn from(error: rcgen::Error) -> Self {
-        Self::internal("create a certificate")(error)
+        match error {
+            rcgen::Error::PemError(_) => Self::invalid_pem("a private key"),
+            _ => Self::internal("create a certificate")(error),
+        }
     }
 }
 

@@ -112,7 +112,9 @@ fn is_local(address: IpAddr) -> bool {
 
 /// Returns the key for this host's first certificate. It is saved, so that an interrupted join can be repeated.
 fn join_key(paths: &Paths) -> Result<String> {
-    if let Ok(key) = std::fs::read_to_string(paths.join_key()) {
+    if let Ok(key) = std::fs::read_to_string(paths.join_key())
+        && SigningRequest::new(&key).is_ok()
+    {
         return Ok(key);
     }
 

@@ -262,7 +262,7 @@ impl Details {
 }
 
 pub(crate) fn der(pem: &str) -> Result<CertificateDer<'static>> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(Error::internal("parse a certificate"))
+    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| Error::invalid_pem("a certificate"))
 }
 
 /// Returns whether `certificate` contains the DNS name `name`. Does not verify the certificate.

@@ -67,7 +67,7 @@ fn roots(ca: CertificateDer<'_>) -> std::result::Result<RootCertStore, rustls::E
 }
 
 pub(super) fn key(pem: &str) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::internal("parse a private key"))
+    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| Error::invalid_pem("a private key"))
 }
 
 /// Implements the methods that rustls's two verifier traits have in common, with the algorithms in a field.
@@ -167,6 +167,16 @@ mod tests {
             let outcome =
                 verifier.verify_server_cert(&authority::der(&certificate).unwrap(), &chain, &name, &[], wrong_clock);
             assert_eq!(outcome.is_ok(), accepted, "{case}");
+        }
+    }
+
+    #[test]
+    fn errors_never_quote_a_damaged_key() {
+        let joined = generate_key().unwrap().replace('\n', " ");
+        let with_header = "-----BEGIN PRIVATE KEY-----\n735911\n\nAAAA\n-----END PRIVATE KEY-----\n";
+        for error in [key(&joined).err(), fingerprint(&joined).err(), SigningRequest::new(with_header).err()] {
+            let message = error.unwrap().message;
+            assert!(!message.contains(|c: char| c.is_ascii_digit()), "{message}");
         }
     }
 }

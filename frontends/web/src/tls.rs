@@ -47,7 +47,8 @@ impl Identity {
         {
             let chain = fs::read(chain_path).map_err(Error::file("read", chain_path))?;
             let key = fs::read(key_path).map_err(Error::file("read", key_path))?;
-            return Self::from_pem(&chain, &key).map(Some);
+            let files = format!("certificate {} and key {}", chain_path.display(), key_path.display());
+            return Self::from_pem(&chain, &key).map(Some).map_err(|reason| tls_error(format!("{files}: {reason}")));
         }
         if flags.is_loopback() {
             return Ok(None);
@@ -71,7 +72,7 @@ impl Identity {
             }
             tracing::warn!(%error, "the next start will have another certificate; hint: pass a writable --state-dir");
         }
-        Self::from_pem(pem.as_bytes(), pem.as_bytes()).map(Some)
+        Self::from_pem(pem.as_bytes(), pem.as_bytes()).map(Some).map_err(tls_error)
     }
 
     /// Loads a saved certificate. Returns `None` if it is missing, damaged or due for renewal.
@@ -87,16 +88,18 @@ impl Identity {
         Self::from_pem(&pem, &pem).ok()
     }
 
-    fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, Error> {
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().map_err(tls_error)?;
-        let leaf = chain.first().ok_or_else(|| tls_error("the certificate file contains no PEM certificate"))?;
+    /// Discards the errors of the PEM parser, because they can quote a whole private key.
+    fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, Box<dyn std::error::Error>> {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
+        let chain = chain.map_err(|_| "the certificate file is not valid PEM")?;
+        let leaf = chain.first().ok_or("the certificate file contains no PEM certificate")?;
         let fingerprint: Vec<_> = digest(&SHA256, leaf).as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
 
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| tls_error("the key file contains no PEM key"))?;
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "the key file contains no PEM key")?;
         #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but other crates already require it")]
         let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(tls_error)?;
-        let config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(tls_error)?;
+        let builder = builder.with_safe_default_protocol_versions()?;
+        let config = builder.with_no_client_auth().with_single_cert(chain, key)?;
         Ok(Self { config: Arc::new(config), fingerprint: fingerprint.join(":") })
     }
 }
@@ -139,4 +142,24 @@ fn save(path: &Path, pem: &str) -> io::Result<()> {
     let _ = fs::remove_file(path);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(pem.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn error_names_a_damaged_file_without_quoting_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("joined.pem").display().to_string();
+        fs::write(&path, self_signed(Vec::new()).unwrap().replace('\n', " ")).unwrap();
+        let arguments = ["web", "--tls-cert", &path, "--tls-key", &path];
+        let flags = Flags::from_arg_matches(&Flags::augment_args(Command::new("web")).get_matches_from(arguments));
+
+        let error = Identity::for_flags(&flags.unwrap(), &[]).unwrap_err().to_string();
+        assert!(error.contains(&path), "{error}");
+        assert!(!error.replace(&path, "").contains(|c: char| c.is_ascii_digit()), "{error}");
+    }
 }

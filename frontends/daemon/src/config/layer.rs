@@ -142,9 +142,15 @@ pub struct StoreFlags {
 }
 
 /// A string that is redacted in `Debug` output.
-#[derive(Clone, PartialEq, Eq, Deserialize)]
-#[serde(transparent)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Secret(pub(super) String);
+
+impl<'de> Deserialize<'de> for Secret {
+    /// Replaces serde's message about another type, which quotes the value.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(Self).map_err(|_| serde::de::Error::custom("expected a string in quotes"))
+    }
+}
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

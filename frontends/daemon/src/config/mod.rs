@@ -371,6 +371,9 @@ fn read_keyring(layers: &Layers) -> Result<Option<Keyring>, Error> {
 
 /// Verifies that a setting refers to a readable regular file.
 fn readable(name: &str, file: Setting<PathBuf>) -> Result<Setting<PathBuf>, Error> {
+    if file.value.to_string_lossy().contains("-----BEGIN") {
+        return Err(setting(name, &file.place, "expected the path of a file, not its contents".into()));
+    }
     match std::fs::File::open(&file.value).and_then(|f| f.metadata()) {
         Ok(found) if found.is_file() => Ok(file),
         Ok(_) => Err(setting(name, &file.place, format!("{} is not a regular file", file.value.display()))),

@@ -205,3 +205,19 @@ fn gossip_settings_are_accepted_outside_a_cluster() {
     let config = Config::load(&Flags { config: Some(file.path().into()), ..Flags::default() }, None, empty_env);
     assert!(!config.unwrap().is_shared());
 }
+
+#[test]
+fn error_never_quotes_a_misplaced_secret() {
+    for (text, expected) in [
+        ("store_password = 735911", "line 2: "),
+        ("store_password = 735911.5", "line 2: "),
+        ("store_token = 735911735911735911735911", "line 2: "),
+        ("store_token = a735911", "line 2: "),
+        ("store_ca = '-----BEGIN PRIVATE KEY----- 735911'", "store_ca"),
+    ] {
+        let file = file(&format!("store = 'etcd://a'\n{text}\n"));
+        let error = Config::load(&Flags { config: Some(file.path().into()), ..Flags::default() }, None, empty_env);
+        let error = error.unwrap_err().to_string();
+        assert!(error.contains(expected) && !error.contains("735911"), "{error}");
+    }
+}

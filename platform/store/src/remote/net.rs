@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -78,7 +78,7 @@ impl Files {
         let mut config = match &self.certificate {
             None => builder.with_no_client_auth(),
             Some((cert, key)) => {
-                let key_read = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable("key", key, error))?;
+                let key_read = PrivateKeyDer::from_pem_file(key).map_err(|error| pem_error("key", key, error))?;
                 let chain = certificates("certificate", cert)?;
                 builder.with_client_auth_cert(chain, key_read).map_err(|error| {
                     tls_error(format!("certificate {} and key {}: {error}", cert.display(), key.display()))
@@ -216,8 +216,17 @@ fn roots(path: &Path) -> Result<RootCertStore, Error> {
 }
 
 fn certificates(what: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let certificates = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(what, path, error))?;
-    certificates.collect::<Result<Vec<_>, _>>().map_err(|error| unreadable(what, path, error))
+    let certificates = CertificateDer::pem_file_iter(path).map_err(|error| pem_error(what, path, error))?;
+    certificates.collect::<Result<Vec<_>, _>>().map_err(|error| pem_error(what, path, error))
+}
+
+/// Describes the error of the PEM parser, whose own message can quote a whole private key.
+fn pem_error(what: &str, path: &Path, error: pem::Error) -> Error {
+    match error {
+        pem::Error::Io(error) => unreadable(what, path, error),
+        pem::Error::NoItemsFound => unreadable(what, path, "found no unencrypted PEM key"),
+        _ => unreadable(what, path, "invalid PEM; hint: check that the file is complete and has its line breaks"),
+    }
 }
 
 fn unreadable(what: &str, path: &Path, error: impl ToString) -> Error {
@@ -327,5 +336,21 @@ impl AsyncWrite for Stream {
             Stream::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
             Stream::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
+    }
+}
+
+#[test]
+fn error_names_a_damaged_file_without_quoting_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().display().to_string();
+    for text in [
+        "-----BEGIN PRIVATE KEY----- AAAA -----END PRIVATE KEY-----\n",
+        "-----BEGIN PRIVATE KEY----- AAAA\n",
+        "-----BEGIN PRIVATE KEY-----\nAA!A\n-----END PRIVATE KEY-----\n",
+    ] {
+        std::fs::write(&path, text).unwrap();
+        let error = roots(file.path()).unwrap_err().to_string();
+        assert!(error.contains(&path), "{error}");
+        assert!(!error.replace(&path, "").contains(|c: char| c.is_ascii_digit()), "{error}");
     }
 }
