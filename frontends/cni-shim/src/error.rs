@@ -39,9 +39,6 @@ pub enum Error {
     /// The daemon rejects all requests because its startup failed.
     #[error("the daemon failed to start; hint: run `trunkline status` to see why")]
     NotStarted,
-    /// The daemon is too old to have the CNI API route.
-    #[error("the running daemon is older than this plugin; hint: restart the daemon")]
-    DaemonTooOld,
     /// The daemon's response could not be parsed.
     #[error(
         "failed to parse the daemon's response: {0}; hint: check that the plugin and the daemon are the same version"
@@ -89,7 +86,6 @@ impl Error {
             Self::Unreachable { cause, .. } if cause.kind() == ErrorKind::PermissionDenied => "permission_denied",
             Self::Unreachable { .. } | Self::ConnectionLost { .. } => "daemon_unreachable",
             Self::NotStarted => "daemon_failed",
-            Self::DaemonTooOld => "unknown_route",
             Self::InvalidResponse(_) => "invalid_response",
         }
     }
@@ -111,8 +107,12 @@ impl Error {
             Self::IpamFailed { .. } if verb != "STATUS" => 999,
             // For STATUS, all remaining errors mean that the plugin is not available.
             Self::IpamNotFound { .. } | Self::IpamFailed { .. } => 50,
-            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted => {
-                if verb == "STATUS" { 50 } else { 11 }
+            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::NotStarted => {
+                if verb == "STATUS" {
+                    50
+                } else {
+                    11
+                }
             }
         }
     }

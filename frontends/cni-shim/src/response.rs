@@ -39,7 +39,6 @@ impl Response {
             Some(200) => true,
             Some(422) => false,
             Some(503) => return Err(Error::NotStarted),
-            Some(404) => return Err(Error::DaemonTooOld),
             status => return Err(malformed(format!("HTTP status {}", status.unwrap_or_default()))),
         };
 
@@ -97,7 +96,7 @@ mod tests {
     fn read_rejects_invalid_responses() {
         for (text, reason) in [
             ("SSH-2.0-x\r\n", "invalid HTTP version"),
-            ("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", "older"),
+            ("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", "status 404"),
             ("HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n", "failed to start"),
             ("HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n", "status 500"),
             ("HTTP/1.1 200 OK\r\n\r\n", "missing Content-Length"),

@@ -162,7 +162,7 @@ fn plugin_fails_on_truncated_or_invalid_response() {
     let truncated = [0, 5, whole.len() / 2, whole.len() - 1].map(|length| (whole[..length].to_owned(), 11));
     let other = [
         ("SSH-2.0-OpenSSH\r\n".to_owned(), 6),
-        (response("404 Not Found", r#"{"error":"no such path"}"#), 11),
+        (response("404 Not Found", r#"{"error":"no such path"}"#), 6),
         (response("500 Internal Server Error", ""), 6),
         ("HTTP/1.1 200 OK\r\n\r\n{}".to_owned(), 6),
     ];
