@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 
 use crate::Error;
@@ -43,10 +43,11 @@ impl<'de> Deserialize<'de> for Configuration {
                 let mut configuration = Configuration::default();
                 // The last duplicate wins here. The daemon rejects conflicting duplicates.
                 while let Some(key) = map.next_key::<String>()? {
+                    let in_field = |error: A::Error| A::Error::custom(format_args!("field {key}: {error}"));
                     if key.eq_ignore_ascii_case("cniVersion") {
-                        configuration.version = map.next_value()?;
+                        configuration.version = map.next_value().map_err(in_field)?;
                     } else if key.eq_ignore_ascii_case("socket") {
-                        configuration.socket = map.next_value()?;
+                        configuration.socket = map.next_value().map_err(in_field)?;
                     } else if key.eq_ignore_ascii_case("ipam") {
                         configuration.ipam_kind = type_of(&map.next_value()?);
                     } else {
@@ -116,5 +117,13 @@ mod tests {
             assert!(Configuration::read(invalid.as_bytes()).is_err(), "{invalid}");
         }
         assert_eq!(VERSIONS.last(), Some(&NEWEST));
+    }
+
+    #[test]
+    fn type_error_names_its_field() {
+        for field in ["cniVersion", "socket"] {
+            let error = Configuration::read(format!(r#"{{"{field}": 1.0}}"#).as_bytes()).unwrap_err();
+            assert!(error.to_string().contains(&format!("field {field}: invalid type")), "{error}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::environment::NAME_RULE;
 use crate::result::{Dns, Output};
@@ -259,6 +259,14 @@ fn object(text: &[u8]) -> Result<Map<String, Value>, Error> {
     }
 }
 
+/// Converts `value`, or names the field that has the wrong type.
+fn decode<'de, T: Deserialize<'de>>(value: &'de Value) -> Result<T, String> {
+    serde_path_to_error::deserialize(value).map_err(|error| match error.path().iter().next() {
+        Some(_) => format!("field {error}"),
+        None => error.to_string(),
+    })
+}
+
 /// Deserializes a field as `Some` even if it is `null`, to distinguish it from a missing field.
 fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
@@ -287,7 +295,11 @@ impl Config {
         delegate::remove_plugin_fields(&mut object);
         let mut value = Value::Object(object);
         let unknown = keys::normalize(&mut value)?;
-        let read = serde_json::from_value(value).map_err(|error| invalid(error.to_string()))?;
+        // serde cannot name the fields of a flattened struct, so check those by themselves first.
+        if value["ipam"].is_object() {
+            decode::<BTreeMap<String, Range>>(&json!({ "ipam": value["ipam"] })).map_err(invalid)?;
+        }
+        let read = decode(&value).map_err(invalid)?;
         Ok(Self { unknown, ..read })
     }
 
@@ -325,9 +337,7 @@ impl Config {
     /// Returns [`Error::Decode`] if it is malformed.
     pub fn parse_prev_result(&self) -> Result<Option<Output>, Error> {
         let Some(value) = self.prev_result.as_ref().filter(|value| !value.is_null()) else { return Ok(None) };
-        serde_json::from_value(value.clone())
-            .map(Some)
-            .map_err(|error| Error::Decode { what: "prevResult", reason: error.to_string() })
+        decode(value).map(Some).map_err(|reason| Error::Decode { what: "prevResult", reason })
     }
 
     /// Returns the attachments that GC must preserve.

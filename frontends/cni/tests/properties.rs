@@ -60,3 +60,19 @@ proptest! {
         prop_assert_eq!(resolved.subnets[0].gateway, Some(IpAddr::V4(within(1))));
     }
 }
+
+#[test]
+fn type_error_names_its_field() {
+    for (config, field) in [
+        (json!({ "vlan": "20" }), "vlan"),
+        (json!({ "options": { "probe": false } }), "options.probe"),
+        (json!({ "ipam": "dhcp" }), "ipam"),
+        (json!({ "ipam": { "subnet": 5 } }), "ipam.subnet"),
+        (json!({ "ipam": { "exclude": "10.0.0.0/30" } }), "ipam.exclude"),
+        (json!({ "ipam": { "routes": [{}, { "mtu": "1400" }] } }), "ipam.routes[1].mtu"),
+        (json!({ "prevResult": { "ips": 5 } }), "ips"),
+    ] {
+        let error = Config::read(config.to_string().as_bytes()).and_then(|read| read.parse_prev_result()).unwrap_err();
+        assert!(error.to_string().contains(&format!("field {field}: invalid type")), "{error}");
+    }
+}
