@@ -83,10 +83,10 @@ impl ResolvConf {
     pub const PATH: &str = "/etc/resolv.conf";
 
     /// Parses a file, skipping comments and unknown lines.
-    pub fn parse(text: &str) -> Self {
+    pub fn parse(contents: &[u8]) -> Self {
         let mut parsed = Self::default();
-        for (key, values) in lines(text) {
-            match key {
+        for (key, values) in lines(contents) {
+            match key.as_str() {
                 "nameserver" => parsed.servers.extend(values.into_iter().take(1)),
                 "domain" => parsed.domain = values.into_iter().next(),
                 "search" => parsed.search = values,
@@ -99,33 +99,33 @@ impl ResolvConf {
 
     /// Returns the host's configuration, with the search list that glibc derives from it: the last `search` or
     /// `domain` line, or else the domain of the hostname. `read` returns the contents of a file.
-    pub fn of_host<E>(read: impl Fn(&'static str) -> Result<String, E>) -> Self {
-        let text = read(Self::PATH).unwrap_or_default();
-        let listed = lines(&text).filter(|(key, _)| ["search", "domain"].contains(key)).last();
+    pub fn of_host<E>(read: impl Fn(&'static str) -> Result<Vec<u8>, E>) -> Self {
+        let contents = read(Self::PATH).unwrap_or_default();
+        let listed = lines(&contents).filter(|(key, _)| key == "search" || key == "domain").last();
 
         let mut search = Vec::new();
         if let Some((_, domains)) = listed {
             search = domains;
         } else if let Ok(hostname) = read("/proc/sys/kernel/hostname")
-            && let Some((_, domain)) = hostname.trim().split_once('.')
+            && let Some((_, domain)) = String::from_utf8_lossy(&hostname).trim().split_once('.')
         {
             search.push(domain.to_owned());
         }
         search.retain(|domain| !domain.trim_matches('.').is_empty());
 
-        Self { domain: None, search, ..Self::parse(&text) }
+        Self { domain: None, search, ..Self::parse(&contents) }
     }
 
     /// Returns the configuration behind a stub resolver such as 127.0.0.53, which containers cannot reach. Returns
     /// `None` if this configuration has a reachable server, or if the stub's upstream servers are unknown.
-    pub fn behind_stub<E>(&self, read: impl Fn(&'static str) -> Result<String, E>) -> Option<Self> {
+    pub fn behind_stub<E>(&self, read: impl Fn(&'static str) -> Result<Vec<u8>, E>) -> Option<Self> {
         if self.has_reachable_server() {
             return None;
         }
 
         for path in UPSTREAM_PATHS {
-            let Ok(text) = read(path) else { continue };
-            let upstream = Self::parse(&text);
+            let Ok(contents) = read(path) else { continue };
+            let upstream = Self::parse(&contents);
             if upstream.has_reachable_server() {
                 return Some(upstream);
             }
@@ -160,13 +160,14 @@ fn parse_server(server: &str) -> Option<(IpAddr, Option<&str>)> {
     Some((address, zone))
 }
 
-/// Splits each line into its keyword and values.
-fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<String>)> {
-    text.lines().filter_map(|line| {
+/// Splits each line into its keyword and values. The file has no defined encoding, so it need not be valid UTF-8.
+fn lines(contents: &[u8]) -> impl Iterator<Item = (String, Vec<String>)> {
+    contents.split(|byte| *byte == b'\n').filter_map(|line| {
+        let line = String::from_utf8_lossy(line);
         let uncommented = line.split(['#', ';']).next()?;
-        let mut words = uncommented.split_ascii_whitespace();
+        let mut words = uncommented.split_ascii_whitespace().map(str::to_owned);
         let keyword = words.next()?;
-        Some((keyword, words.map(str::to_owned).collect()))
+        Some((keyword, words.collect()))
     })
 }
 
@@ -211,7 +212,7 @@ mod tests {
 
     #[test]
     fn addresses_keep_zone_ids_and_skip_invalid_servers() {
-        let parsed = ResolvConf::parse(" nameserver\t::1 # own\nnameserver x\nnameserver fe80::1%eth0\n");
+        let parsed = ResolvConf::parse(b" nameserver\t::1 # r\xe9seau\nnameserver x\nnameserver fe80::1%eth0\n");
         let expected = [("::1".parse().unwrap(), None), ("fe80::1".parse().unwrap(), Some("eth0"))];
         assert_eq!(parsed.addresses().collect::<Vec<_>>(), expected);
     }

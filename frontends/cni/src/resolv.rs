@@ -16,7 +16,7 @@ use crate::result::Dns;
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// Returns the first non-empty DNS settings among `runtimeConfig.dns`, `dns`, `ipam.dns` and the `resolv_conf` text.
-pub fn dns(config: &Config, resolv_conf: Option<&str>) -> Dns {
+pub fn dns(config: &Config, resolv_conf: Option<&[u8]>) -> Dns {
     let runtime = config.runtime_config.as_ref().and_then(|r| r.dns.clone()).map(|dns| Dns {
         nameservers: dns.servers.unwrap_or_default(),
         search: dns.searches.unwrap_or_default(),
@@ -34,12 +34,12 @@ pub fn dns(config: &Config, resolv_conf: Option<&str>) -> Dns {
 ///
 /// # Errors
 /// Returns [`Error::Io`] unless `path` is the absolute path of a readable regular file.
-pub(crate) fn file(path: &Path) -> Result<String, Error> {
+pub(crate) fn file(path: &Path) -> Result<Vec<u8>, Error> {
     read_regular_file(path)
         .map_err(|error| Error::Io { what: format!("read {}", path.display()), reason: error.to_string() })
 }
 
-fn read_regular_file(path: &Path) -> io::Result<String> {
+fn read_regular_file(path: &Path) -> io::Result<Vec<u8>> {
     if !path.is_absolute() {
         return Err(io::Error::other("not an absolute path"));
     }
@@ -55,7 +55,7 @@ fn read_regular_file(path: &Path) -> io::Result<String> {
     let file = File::from(open(format!("/proc/self/fd/{}", path_fd.as_raw_fd()), flags, Mode::empty())?);
     let mut text = Vec::new();
     file.take(MAX_FILE_BYTES).read_to_end(&mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    Ok(text)
 }
 
 /// Fills in the DNS settings that the configuration leaves open, from those of the endpoint's network.
@@ -64,7 +64,7 @@ pub(crate) fn complete(configured: Dns, resolver: &Resolver) -> Dns {
         return configured;
     }
 
-    let mut host = ResolvConf::of_host(std::fs::read_to_string);
+    let mut host = ResolvConf::of_host(std::fs::read);
     let mut resolver = resolver.clone();
     if !configured.search.is_empty() {
         resolver.search.retain(|domain| domain == Resolver::SEARCH_DOMAIN);
@@ -91,7 +91,7 @@ mod tests {
         for path in ["/dev/zero", "/proc/self", "/nowhere"] {
             assert_eq!(file(Path::new(path)).unwrap_err().code(), 5, "{path}");
         }
-        assert!(file(Path::new("/proc/self/status")).unwrap().contains("Pid"));
+        assert!(file(Path::new("/proc/self/status")).unwrap().starts_with(b"Name:"));
     }
 
     /// Uses a pseudo-terminal as the device, because its master can detect that the slave was opened (pty(7)).
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn runtime_dns_overrides_config_and_file() {
-        let file = "# x\nnameserver 10.0.0.53\nsearch a b\nsearch c\noptions ndots:2 rotate\ndomain d\n";
+        let file = b"# \xe9\nnameserver 10.0.0.53\nsearch a b\nsearch c\noptions ndots:2 rotate\ndomain d\n";
         let config = |keys: &str| Config::read(format!(r#"{{"name": "n"{keys}}}"#).as_bytes()).unwrap();
         let read = dns(&config(""), Some(file));
         assert_eq!((read.nameservers, read.domain), (vec!["10.0.0.53".to_owned()], Some("d".to_owned())));

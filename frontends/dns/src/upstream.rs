@@ -29,7 +29,7 @@ impl Default for HostResolver {
 impl HostResolver {
     /// Reads the current settings. Like glibc, the server checks them for every query, which takes microseconds.
     pub(crate) fn read() -> Self {
-        Self::new(&ResolvConf::parse(&std::fs::read_to_string(ResolvConf::PATH).unwrap_or_default()))
+        Self::new(&ResolvConf::parse(&std::fs::read(ResolvConf::PATH).unwrap_or_default()))
     }
 
     fn new(config: &ResolvConf) -> Self {

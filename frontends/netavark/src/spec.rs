@@ -370,7 +370,7 @@ fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {
 fn resolver(network: &Network, endpoint: &EndpointView) -> Resolver {
     let mut resolver = endpoint.resolver.clone();
     if !resolver.is_empty() {
-        let host = ResolvConf::of_host(std::fs::read_to_string);
+        let host = ResolvConf::of_host(std::fs::read);
         // Only some versions of Podman append the host's search domains to those of a network.
         resolver.search = resolver.over(&host).search;
         if resolver.search == host.search {
@@ -379,7 +379,7 @@ fn resolver(network: &Network, endpoint: &EndpointView) -> Resolver {
         }
 
         // Podman ignores `--dns` if a network has servers, so omit those that it would take from the host anyway.
-        let host = host.behind_stub(std::fs::read_to_string).unwrap_or(host);
+        let host = host.behind_stub(std::fs::read).unwrap_or(host);
         if endpoint.name_servers.is_empty() && host.addresses().map(|(ip, _)| ip).eq(resolver.servers.iter().copied()) {
             resolver.servers.clear();
         }

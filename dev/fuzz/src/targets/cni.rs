@@ -56,7 +56,7 @@ pub(super) fn config(input: &[u8]) {
 fn check_chained_result(config: &Config, version: Version, earlier: Option<Output>) {
     let before = earlier.clone().unwrap_or_default();
     let view = endpoint();
-    let result = output(version, earlier, &view, "eth0", "/n", resolv::dns(config, Some("nameserver 10.0.0.1")));
+    let result = output(version, earlier, &view, "eth0", "/n", resolv::dns(config, Some(b"nameserver 10.0.0.1")));
     assert_eq!(result.interfaces.len(), before.interfaces.len() + 1);
     assert_eq!(result.ips.len(), before.ips.len() + view.addresses.len());
     let written = serde_json::to_vec(&result).unwrap_or_default();

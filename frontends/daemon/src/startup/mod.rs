@@ -246,7 +246,7 @@ fn host_dns_servers() -> Vec<(IpAddr, String)> {
     let mut servers = Vec::new();
     // With systemd-resolved, /etc/resolv.conf lists only the local stub. The second file lists the upstream servers.
     for file in ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"] {
-        let config = ResolvConf::parse(&std::fs::read_to_string(file).unwrap_or_default());
+        let config = ResolvConf::parse(&std::fs::read(file).unwrap_or_default());
         for (address, _) in config.addresses() {
             if !address.is_loopback() {
                 servers.push((address, "this host's DNS server".to_owned()));

@@ -113,7 +113,7 @@ fn locate(root: &str, path: &Path) -> rustix::io::Result<OwnedFd> {
 }
 
 fn parse(resolv_conf: &str, hosts: &str, name: &str) -> ResolverConfig {
-    let config = ResolvConf::parse(resolv_conf);
+    let config = ResolvConf::parse(resolv_conf.as_bytes());
     // Since version 26, Docker writes a comment such as `# ExtServers: [host(127.0.0.53) 192.0.2.1]`.
     let comment = resolv_conf.lines().find_map(|line| line.strip_prefix("# ExtServers: [")?.strip_suffix(']'));
     let forwarders = comment.unwrap_or_default().split_whitespace().filter_map(parse_forwarder);

@@ -31,6 +31,20 @@ fn in_container(fixture: &TestHost<'_>, database: &str, name: &str) -> String {
 const WWW: &str = "www.example.test";
 
 #[test]
+fn resolv_conf_need_not_be_utf8() {
+    let (_switch, host, router) = lan();
+    let (fixture, _server) = start(&host);
+    router.add_address("eth0", "192.168.1.1/24").unwrap();
+    let _upstream = Upstream::start(&router, "192.168.1.1", 1, Normal);
+    let script = r"printf '# r\351seau\nnameserver 192.168.1.1\nsearch example.test\n' >/etc/resolv.conf";
+    host.run("sh", ["-ec", script]).unwrap();
+
+    assert_eq!(in_container(&fixture, "ahostsv4", WWW), "203.0.113.1");
+    let inherited = fixture.ok("run --rm --net lan cat /etc/resolv.conf");
+    assert!(inherited.contains("search dns.trunkline example.test"), "{inherited}");
+}
+
+#[test]
 fn dead_upstream_server_is_reported_until_it_responds() {
     let (_switch, host, router) = lan();
     let (fixture, _server) = start(&host);

@@ -70,9 +70,12 @@ pub(crate) fn update(run_dir: &Path, sandbox: &SandboxView) -> io::Result<()> {
         opened => opened?,
     };
 
-    let text = contents(&sandbox.resolver).unwrap_or_else(|| fs::read_to_string(ResolvConf::PATH).unwrap_or_default());
+    let text = match contents(&sandbox.resolver) {
+        Some(text) => text.into_bytes(),
+        None => fs::read(ResolvConf::PATH).unwrap_or_default(),
+    };
     // Write in place, because the mount refers to the inode. Truncate last, so that a reader never sees an empty file.
-    file.write_all(text.as_bytes())?;
+    file.write_all(&text)?;
     file.set_len(text.len() as u64)?;
 
     let namespace = Namespaces::of(sandbox)?.mounts.ok_or_else(|| io::Error::other("untrusted mount namespace"))?;
@@ -89,11 +92,11 @@ fn path_of(run_dir: &Path, sandbox: &SandboxView) -> PathBuf {
 
 /// Returns the contents of the sandbox's resolv.conf, or `None` to use the host's file.
 fn contents(resolver: &Resolver) -> Option<String> {
-    let host = ResolvConf::of_host(fs::read_to_string);
+    let host = ResolvConf::of_host(fs::read);
     if !resolver.servers.is_empty() {
         return Some(resolver.over(&host).to_string());
     }
-    let upstream = host.behind_stub(fs::read_to_string);
+    let upstream = host.behind_stub(fs::read);
     if resolver.search.is_empty() {
         return upstream.map(|config| config.to_string());
     }
