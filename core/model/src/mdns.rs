@@ -66,6 +66,18 @@ pub struct MdnsStatus {
 /// Returns the names that `endpoint` asks for: its name label, Compose service, hostname, aliases and container name.
 /// A one-off container asks only for the last of these, and an exposed service only for its aliases.
 pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
+    names_with_scope(endpoint, "")
+}
+
+/// Returns the [`names`] of an endpoint on another host, whose Compose project is unrelated to any on this one.
+///
+/// Compose names a project after its folder, so many hosts have one called `docker`. Only the owners of remote names
+/// include the host, because those of local names are stored.
+pub fn remote_names(endpoint: &Endpoint) -> Vec<MdnsName> {
+    names_with_scope(endpoint, endpoint.host.as_str())
+}
+
+fn names_with_scope(endpoint: &Endpoint, scope: &str) -> Vec<MdnsName> {
     // Without its project, the container could share a name with another project's.
     if !endpoint.is_identified() {
         return Vec::new();
@@ -96,7 +108,7 @@ pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
         let Some(label) = label_of(name.as_str()) else { continue };
         let Some(label) = label_of(&container.name_on_lan(&label)) else { continue };
         if names.iter().all(|known| known.label != label) {
-            names.push(MdnsName { label, owner: owner(endpoint, aliases.contains(&name)) });
+            names.push(MdnsName { label, owner: owner(endpoint, aliases.contains(&name), scope) });
         }
     }
     names
@@ -119,18 +131,22 @@ pub fn label_of(name: &str) -> Option<String> {
     Some(label.to_owned())
 }
 
-/// Returns [`MdnsName::owner`]. Outside of projects, containers share only aliases, as they do in Docker's DNS.
-fn owner(endpoint: &Endpoint, is_alias: bool) -> String {
+/// Returns [`MdnsName::owner`]. Outside of projects, containers share only aliases, as they do in Docker's DNS. A
+/// service shares its other names only within one `scope`.
+fn owner(endpoint: &Endpoint, is_alias: bool, scope: &str) -> String {
     let labels = &endpoint.options.labels;
     let namespace = endpoint.container.namespace.as_ref().map_or("", Name::as_str);
     let kind = if endpoint.container.rootless { "user" } else { "namespace" };
     let is_orchestrated = endpoint.container.namespace.is_some() && !endpoint.container.rootless;
+    let scope = if is_alias || is_orchestrated { "" } else { scope };
 
     match labels.project().zip(labels.get(compose::SERVICE)) {
         // Each host names its exposed services by itself, so those of two hosts are never replicas.
         Some((project, service)) if endpoint.exposed.is_some() => format!("{}/{project}/{service}", endpoint.host),
         None if endpoint.exposed.is_some() => format!("{}/{}", endpoint.host, endpoint.display_name()),
-        Some((project, service)) if !labels.is_one_off() => format!("{kind}/{namespace}/service/{project}/{service}"),
+        Some((project, service)) if !labels.is_one_off() => {
+            format!("{scope}{kind}/{namespace}/service/{project}/{service}")
+        }
         _ if is_alias && labels.get(Labels::UNKNOWN).is_none() => format!("{kind}/{namespace}/alias"),
         // Kubernetes and Nomad name their pods and jobs for the whole cluster, and a job's allocations are replicas.
         _ if is_orchestrated => format!("{kind}/{namespace}/container/{}", endpoint.display_name()),

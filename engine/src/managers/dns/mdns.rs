@@ -39,7 +39,8 @@ impl DnsManager {
     /// Returns the names to publish for an endpoint. The host's is never one of them, even if nothing defends it.
     pub(crate) fn permitted_names(&self, cx: &Context, endpoint: &Endpoint) -> Vec<MdnsName> {
         let is_local = endpoint.host == cx.this_host.id;
-        let mut names = if is_local { self.given_names.lock().names_of(endpoint) } else { mdns::names(endpoint) };
+        let mut names =
+            if is_local { self.given_names.lock().names_of(endpoint) } else { mdns::remote_names(endpoint) };
         names.retain(|name| !cx.this_host.is_called(&name.label));
         names
     }
@@ -183,13 +184,18 @@ fn conflict(
     if has_exposed_name(endpoint, status) {
         return None;
     }
+    let holder = endpoint_at(registry, &endpoint.network, address);
+    let project = endpoint.options.labels.project();
+    let is_namesake = project.is_some()
+        && holder.is_some_and(|holder| holder.options.labels.project() == project)
+        && label.eq_ignore_ascii_case(&endpoint.display_name());
     match container {
-        // Many projects have a service called `web` or `db`, and only one can hold that name. Losing it to another
-        // container is not worth a finding if this one holds a hostname or an alias instead.
-        Some(_) if mdns::is_service(endpoint, label) && holds_chosen_name(endpoint, status) => None,
+        // Many projects have a service called `web` or `db`, and only one can hold that name. If they are in folders of
+        // one name, their containers' names are equal too. Losing such a name to another container is not worth a
+        // finding if this one holds a hostname or an alias instead.
+        Some(_) if (mdns::is_service(endpoint, label) || is_namesake) && holds_chosen_name(endpoint, status) => None,
         Some(name) => {
             let mut message = name_is_taken(endpoint, label, &format!("container {name}"));
-            let holder = endpoint_at(registry, &endpoint.network, address);
             if is_alias(endpoint, label) && holder.into_iter().chain([endpoint]).any(lacks_podman_labels) {
                 message +=
                     ". If the two are replicas, run `systemctl enable --now podman.socket` on their hosts instead";

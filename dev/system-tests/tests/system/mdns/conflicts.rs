@@ -117,7 +117,7 @@ fn replicas_share_a_name_and_another_project_waits_for_it() {
 }
 
 #[test]
-fn namesakes_on_two_hosts_compete_but_replicas_and_aliases_share() {
+fn namesakes_on_two_hosts_compete_but_aliases_share() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let store = format!("etcd://{}", etcd.addresses());
@@ -133,20 +133,19 @@ fn namesakes_on_two_hosts_compete_but_replicas_and_aliases_share() {
     for (node, last) in [(&first, 101), (&second, 102)] {
         node.docker(&format!("network create {flags} lan"));
         node.start_container(&format!("--net lan --ip {} --network-alias www", address(last)), "web");
-        node.start_container(
-            &format!("--net lan --ip {} {}", address(last + 10), service("shop", "api")),
-            "shop-api-1",
-        );
-        until!(!resolve("web").is_empty());
+        let flags = format!("--net lan --ip {} --network-alias store {}", address(last + 10), service("shop", "api"));
+        node.start_container(&flags, "shop-api-1");
+        until!(["web", "api", "shop-api-1"].into_iter().all(|name| !resolve(name).is_empty()));
     }
 
     until_eq("www.local", &[address(101), address(102)], || resolve("www"));
-    until_eq("api.local", &[address(111), address(112)], || resolve("api"));
+    until_eq("store.local", &[address(111), address(112)], || resolve("store"));
+    assert_eq!(resolve("api"), [address(111)]);
     assert_eq!(resolve("web"), [address(101)]);
     let check = || host::unwrapped(&second.daemon.cli(["check"]).unwrap().stdout);
     until!(check().contains("web.local belongs to container web on h0"));
 
-    // The name follows a container that moves.
+    // The name follows a container that moves. Replicas that share an alias need no other name.
     first.docker("rm -f web");
     until_eq("web.local", &[address(102)], || resolve("web"));
     until!(!check().contains("mdns_name_conflict"));
