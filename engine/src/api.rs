@@ -111,7 +111,7 @@ impl Engine {
     }
 
     /// Returns the `--dns` servers of the Podman container in the network namespace with this `inode`, or else those of
-    /// its bridges. They are known only if the container is on a bridge.
+    /// its bridges. Without Podman's API, they are known only if the container is on a bridge.
     pub fn chosen_podman_servers(&self, inode: u64) -> Vec<std::net::IpAddr> {
         self.managers.dns.chosen_podman_servers(inode).unwrap_or_default()
     }
@@ -477,13 +477,13 @@ impl Engine {
         crate::docker::withheld_ports::publish(&self.cx, &self.managers, endpoint, published, is_lan_only)
     }
 
-    /// Returns the container ID of each local endpoint whose labels Podman may have.
+    /// Returns the container ID of each local endpoint whose labels or DNS servers Podman may have.
     pub fn unlabeled_containers(&self) -> BTreeMap<model::EndpointId, model::Name> {
         runtime_names::unlabeled_containers(&self.cx)
     }
 
-    /// Records the labels of an endpoint's container if they are known, and whether it has `CAP_NET_ADMIN`. Ignores
-    /// unknown endpoints.
+    /// Records the labels and `--dns` servers of an endpoint's container if they are known, and whether it has
+    /// `CAP_NET_ADMIN`. Ignores unknown endpoints.
     ///
     /// # Errors
     ///
@@ -493,8 +493,9 @@ impl Engine {
         id: &model::EndpointId,
         labels: Option<&BTreeMap<String, String>>,
         net_admin: bool,
+        dns_servers: Option<Vec<std::net::IpAddr>>,
     ) -> Result<(), Error> {
-        runtime_names::describe_container(&self.cx, &self.managers, id, labels, net_admin)
+        runtime_names::describe_container(&self.cx, &self.managers, id, labels, net_admin, dns_servers)
     }
 
     /// Marks a local container's endpoints as ready or not, and returns them. `reference` is the name or ID of the

@@ -1,5 +1,7 @@
 //! The runtime-independent description of a container.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Name, NameKind};
@@ -35,6 +37,9 @@ pub struct Container {
     /// Whether the container's configured sysctls disable IPv6. It is absent unless they have been read from Docker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disables_ipv6: Option<bool>,
+    /// The DNS servers that the user has chosen with `--dns`. It is absent unless they have been read from Podman.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_servers: Option<Vec<IpAddr>>,
 }
 
 impl Container {

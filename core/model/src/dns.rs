@@ -169,6 +169,9 @@ pub struct LocalDnsEndpoint {
     pub podman_id: String,
     /// Whether the endpoint's container is rootless and also on one of Podman's own networks.
     pub has_rootless_bridge: bool,
+    /// The `--dns` servers of the endpoint's Podman container. If it has any, no other server gets its queries.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub chosen: Vec<IpAddr>,
 }
 
 /// A subnet of one of Podman's own bridges, on which aardvark-dns resolves the names of containers.

@@ -1,12 +1,14 @@
 //! Records the names and labels of Docker's containers and networks, which the plugin protocol does not carry.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use model::{Container, Endpoint, EndpointId, Labels, Name, Network, Owner, Runtime, Stage};
 
 use crate::addresses::{docker_assignments, previous};
 use crate::context::Context;
 use crate::docker::link_sysctls;
+use crate::managers::dns;
 use crate::managers::set::Managers;
 use crate::registry::addresses::address_space;
 use crate::registry::addresses::pools::PoolId;
@@ -182,12 +184,14 @@ pub(crate) fn name_endpoint(
     identify(cx, managers, &id, labels, |current| Endpoint { aliases, container: container.clone(), ..current })
 }
 
-/// Returns the runtime's ID of the container of each local endpoint whose labels are unknown. Omits pods.
+/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown. Omits
+/// pods.
 pub(crate) fn unlabeled_containers(cx: &Context) -> BTreeMap<EndpointId, Name> {
     let registry = cx.registry.lock();
     let mut unlabeled = BTreeMap::new();
     for endpoint in registry.endpoints.values() {
-        if endpoint.options.labels.contains_key(Labels::UNKNOWN)
+        let lacks_servers = dns::podman::is_podmans(endpoint) && endpoint.container.dns_servers.is_none();
+        if (endpoint.options.labels.contains_key(Labels::UNKNOWN) || lacks_servers)
             && endpoint.container.namespace.is_none()
             && let Some(container) = &endpoint.container.id
         {
@@ -204,11 +208,14 @@ pub(crate) fn describe_container(
     id: &EndpointId,
     labels: Option<&BTreeMap<String, String>>,
     net_admin: bool,
+    dns_servers: Option<Vec<IpAddr>>,
 ) -> Result<(), Error> {
-    identify(cx, managers, id, labels, |current| Endpoint {
-        container: Container { net_admin, ..current.container },
-        ..current
-    })
+    identify(cx, managers, id, labels, |current| {
+        let dns_servers = dns_servers.or(current.container.dns_servers);
+        Endpoint { container: Container { net_admin, dns_servers, ..current.container }, ..current }
+    })?;
+    managers.dns.sync_redirect(cx, id);
+    Ok(())
 }
 
 /// Replaces an endpoint with its `renamed` version, and records its container's `labels`.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::exchange::Target;
 use crate::health::Health;
+use crate::relay::Relay;
 use crate::stats::Stats;
 use crate::upstream::HostResolver;
 
@@ -40,6 +41,14 @@ impl Plan {
         // Give up shortly before the client does, so that it gets an error instead of a timeout.
         let max_wait = host.timeout.max(host.timeout * host.attempts * 4 / 5);
         Self { targets, trusted, timeout: host.timeout, max_wait }
+    }
+
+    /// Makes all queries take the path through `relay`.
+    pub(crate) fn through(mut self, relay: &Arc<Relay>) -> Self {
+        for target in &mut self.targets {
+            target.relay = Some(Arc::clone(relay));
+        }
+        self
     }
 
     pub(crate) fn is_empty(&self) -> bool {

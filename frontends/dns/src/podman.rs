@@ -99,6 +99,30 @@ pub(crate) fn respond(
     Some(Response::Pending(Box::pin(async move { container.resolve(&request).await })))
 }
 
+/// Selects the `--dns` servers of the Podman container that sent a query, if it has any, and returns their state.
+///
+/// They are asked from inside the container, because the host may have no route to them, and because a filter such as
+/// Pi-hole has rules for each client.
+pub(crate) fn chosen_plan(
+    service: &Service,
+    query: &Query,
+    listener: &DnsListener,
+    from: IpAddr,
+) -> Option<(Plan, Arc<Health>)> {
+    let table = service.table();
+    let sender = service::sender(&table, listener, from)?;
+    let local = table.siblings(sender).flat_map(|own| &own.local).find(|local| !local.chosen.is_empty())?;
+    let chosen = local.chosen.clone();
+    let container = sender.sandbox.as_ref().and_then(|sandbox| service.listeners.podman_container(sandbox));
+    drop(table);
+
+    let plan = service.plan_with(&chosen, query, listener, from);
+    Some(match container {
+        Some(container) => (plan.through(&container.relay), Arc::clone(&container.health)),
+        None => (plan, Arc::default()),
+    })
+}
+
 impl Container {
     pub(crate) fn new(sandbox: &Arc<Sandbox>, relay: &Arc<Relay>) -> Self {
         Self {

@@ -19,6 +19,7 @@ use crate::health::Health;
 use crate::listeners::Listeners;
 use crate::mdns::{Mdns, Owners};
 use crate::monitor::Monitor;
+use crate::podman;
 use crate::quota::{Account, Quota};
 use crate::stats::Stats;
 use crate::upstream::{HostResolver, Upstream};
@@ -92,9 +93,7 @@ impl Service {
 
     /// Returns the state to report to the daemon.
     pub(crate) fn report(&self) -> Report {
-        let for_all_domains = self.upstream.0.iter().filter(|server| server.domain.is_none());
-        let configured = for_all_domains.map(|server| server.address).take(Report::MAX_SERVERS).collect();
-        Report { unresponsive: self.monitor.unresponsive(), configured, ..self.stats.report() }
+        Report { unresponsive: self.monitor.unresponsive(), ..self.stats.report() }
     }
 
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Table> {
@@ -126,8 +125,11 @@ impl Service {
                 let listener = Arc::clone(listener);
                 let query = Arc::clone(query);
                 Response::Pending(Box::pin(async move {
-                    let plan = service.plan(&query, &listener, from, Vec::new());
-                    service.forward(&plan, &service.health, &query, overrides).await
+                    let (plan, health) = match podman::chosen_plan(&service, &query, &listener, from) {
+                        Some(chosen) => chosen,
+                        None => (service.plan(&query, &listener, from, Vec::new()), Arc::clone(&service.health)),
+                    };
+                    service.forward(&plan, &health, &query, overrides).await
                 }))
             }
         }

@@ -28,12 +28,10 @@ pub struct Report {
     pub upstream_failures: u64,
     /// The upstream servers that have stopped responding.
     pub unresponsive: Vec<SocketAddr>,
-    /// The upstream servers that its settings name in place of the host's.
-    pub configured: Vec<SocketAddr>,
 }
 
 impl Report {
-    /// The maximum length of [`Self::unresponsive`] and of [`Self::configured`].
+    /// The maximum length of [`Self::unresponsive`].
     pub const MAX_SERVERS: usize = 16;
 }
 

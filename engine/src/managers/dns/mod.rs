@@ -6,7 +6,7 @@ pub(crate) mod findings;
 mod hooks;
 pub(crate) mod mdns;
 pub(crate) mod names;
-mod podman;
+pub(crate) mod podman;
 mod presence;
 mod records;
 mod redirect;

@@ -1,4 +1,5 @@
-//! Finds the bridges on which a Podman container may use aardvark-dns, Podman's own DNS server.
+//! Finds the bridges on which a Podman container may use aardvark-dns, Podman's own DNS server, and the servers
+//! that its user has chosen.
 //!
 //! Podman tells a plugin nothing about a container's other networks, and may connect them after Trunkline's. The
 //! redirect must be in place before the container's first query, so it covers every bridge that Podman has defined.
@@ -15,6 +16,7 @@ use serde::Deserialize;
 use crate::context::Context;
 use crate::interfaces::{namespaces, podman_files, sandbox};
 use crate::managers::dns::DnsManager;
+use crate::registry::Registry;
 
 /// The number of bridge subnets that fit into an update for the DNS server. `check` reports the containers on others.
 const MAX_BRIDGES: usize = 256;
@@ -24,7 +26,9 @@ const MAX_BRIDGES: usize = 256;
 pub(super) struct OtherNetworks {
     /// The bridges that a container of root may be on, in the order in which to try them.
     pub(super) bridges: Vec<PodmanBridge>,
-    /// The container's full ID, if it may be on any of them.
+    /// The result of [`chosen_servers`].
+    pub(super) chosen: Vec<IpAddr>,
+    /// The container's full ID, if it may be on any of the bridges or has chosen servers.
     pub(super) podman_id: String,
     pub(super) has_rootless_bridge: bool,
 }
@@ -68,9 +72,10 @@ impl DnsManager {
         let mut bridges = parse_bridges(&definitions);
         // A bridge can be attached to the LAN itself. Its gateway is then the router, whose queries we must not take.
         bridges.retain(|bridge| !endpoint.addresses().any(|own| bridge.subnet.contains(&own.addr())));
+        let chosen = chosen_servers(&cx.registry.lock(), &endpoint);
         match endpoint.owner {
-            Some(owner) if !bridges.is_empty() => {
-                OtherNetworks { bridges, podman_id: owner.container, has_rootless_bridge: false }
+            Some(owner) if !bridges.is_empty() || !chosen.is_empty() => {
+                OtherNetworks { bridges, chosen, podman_id: owner.container, has_rootless_bridge: false }
             }
             _ => OtherNetworks::default(),
         }
@@ -79,9 +84,12 @@ impl DnsManager {
     /// Returns the upstream servers that the user has chosen for the Podman container in the namespace with this
     /// `inode`, or for its bridges.
     pub(crate) fn chosen_podman_servers(&self, inode: u64) -> Option<Vec<IpAddr>> {
-        let container = self.redirects.lock().podman_id(inode)?;
+        let known = self.redirects.lock().other_networks_in(inode)?;
+        if !known.chosen.is_empty() {
+            return Some(known.chosen);
+        }
         let directory = File::open(aardvark::RUN_DIRECTORY).ok()?;
-        aardvark::chosen_servers(directory, &container)
+        aardvark::chosen_servers(directory, &known.podman_id)
     }
 
     /// Updates the redirects in a sandbox whose interfaces have changed, because it may have joined a new bridge.
@@ -98,8 +106,29 @@ impl DnsManager {
 }
 
 /// Returns whether Podman has created the endpoint through the plugin.
-pub(super) fn is_podmans(endpoint: &Endpoint) -> bool {
+pub(crate) fn is_podmans(endpoint: &Endpoint) -> bool {
     endpoint.exposed.is_none() && endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Podman)
+}
+
+/// Returns the `--dns` servers of a Podman container, without those that could send its queries straight back: the
+/// container itself, and Trunkline's server, which stands for the usual upstream servers and so ends the list.
+pub(super) fn chosen_servers(registry: &Registry, endpoint: &Endpoint) -> Vec<IpAddr> {
+    let mut chosen = Vec::new();
+    if !is_podmans(endpoint) || endpoint.container.rootless {
+        return chosen;
+    }
+
+    for server in endpoint.container.dns_servers.iter().flatten() {
+        if registry.networks.values().any(|network| plan::dns::listen_addresses(network).contains(server)) {
+            break;
+        }
+        let inside = registry.endpoints.inside(&endpoint.attachment.namespace);
+        let is_own = inside.iter().any(|sibling| sibling.addresses().any(|own| own.addr() == *server));
+        if !is_own && !server.is_loopback() && !server.is_unspecified() {
+            chosen.push(*server);
+        }
+    }
+    chosen
 }
 
 /// Returns whether the container of `endpoint` has more interfaces to the outside than Trunkline has given it.

@@ -9,7 +9,7 @@ use model::{Container, Endpoint, Name, Network, Runtime};
 use crate::context::Context;
 use crate::interfaces::namespaces;
 use crate::managers::dns::podman::OtherNetworks;
-use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
+use crate::managers::dns::{DnsManager, is_internal, mdns, podman, resolver};
 use crate::registry::{Registry, trust};
 
 impl DnsManager {
@@ -85,7 +85,7 @@ impl DnsManager {
         endpoint: &Endpoint,
         sources: Vec<IpAddr>,
     ) -> LocalDnsEndpoint {
-        let OtherNetworks { bridges, podman_id, has_rootless_bridge } = self.other_networks(&endpoint.id);
+        let OtherNetworks { bridges, podman_id, has_rootless_bridge, .. } = self.other_networks(&endpoint.id);
         LocalDnsEndpoint {
             sources,
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
@@ -96,6 +96,7 @@ impl DnsManager {
             bridges,
             podman_id,
             has_rootless_bridge,
+            chosen: podman::chosen_servers(registry, endpoint),
         }
     }
 }

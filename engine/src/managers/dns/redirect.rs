@@ -42,10 +42,10 @@ pub(super) struct Redirects {
 }
 
 impl Redirects {
-    /// Returns the ID of the Podman container that has a redirect in the namespace with this `inode`.
-    pub(super) fn podman_id(&self, inode: u64) -> Option<String> {
+    /// Returns the other networks of the Podman container that has a redirect in the namespace with this `inode`.
+    pub(super) fn other_networks_in(&self, inode: u64) -> Option<OtherNetworks> {
         let (id, _) = self.sandboxes.iter().find(|(_, sandbox)| sandbox.id.inode == inode)?;
-        Some(self.other_networks.get(id)?.podman_id.clone())
+        self.other_networks.get(id).cloned()
     }
 
     /// Returns the address of the listener in the container of an endpoint.
@@ -120,7 +120,7 @@ impl DnsManager {
             }
 
             if let Some(podman) = ids.iter().find_map(|id| redirects.other_networks.get(*id)) {
-                return podman_dns::container(&podman.bridges);
+                return podman_dns::container(&podman.bridges, &podman.chosen);
             }
             let is_closed = ids.iter().any(|id| self.redirects_all(&registry, id));
             Table { is_needed: !ids.is_empty(), ..docker_dns::container(is_closed) }
@@ -185,10 +185,10 @@ impl DnsManager {
     }
 
     /// Adds or removes the redirect of an endpoint, which may be gone. Returns `false` if its namespace is missing.
-    pub(super) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
+    pub(crate) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
         let known_networks = self.other_networks(id);
         let other_networks = self.find_other_networks(cx, id);
-        let path = if other_networks.bridges.is_empty() {
+        let path = if other_networks.podman_id.is_empty() {
             self.docker_path(cx, id)
         } else {
             self.redirects.lock().other_networks.insert(id.clone(), other_networks.clone());

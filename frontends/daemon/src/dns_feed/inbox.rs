@@ -76,7 +76,6 @@ impl<'a> Inbox<'a> {
                 self.statuses.borrow_mut().push(status);
             } else if let Ok(mut report) = serde_json::from_slice::<Report>(message) {
                 report.unresponsive.truncate(Report::MAX_SERVERS);
-                report.configured.truncate(Report::MAX_SERVERS);
                 self.reports.0.lock().insert(self.stream.as_raw_fd(), report);
             }
         }

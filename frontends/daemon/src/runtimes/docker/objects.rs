@@ -81,6 +81,8 @@ pub(super) struct ContainerDetails {
     #[serde(deserialize_with = "or_empty")]
     pub(super) state: ContainerState,
     pub(super) restart_count: u32,
+    /// The file that the runtime has written and mounted at `/etc/resolv.conf`, if any.
+    pub(super) resolv_conf_path: String,
     #[serde(deserialize_with = "or_empty")]
     pub(super) network_settings: NetworkSettings,
 }

@@ -1,7 +1,6 @@
 //! Lists the containers of Docker and Podman for `check` and `status`, including those that have no endpoint.
 
 use std::fs;
-use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -129,12 +128,6 @@ impl Listed {
             Runtime::Docker => keys.any(|key| starting::refers_to_any(key, bound)),
             _ => keys.any(|key| names.contains(&key.as_str())),
         }
-    }
-
-    /// Returns the DNS servers that the user has chosen with `--dns`.
-    pub(crate) fn chosen_dns_servers(&self) -> Vec<IpAddr> {
-        let chosen = self.inspect().into_iter().flat_map(|details| &details.host_config.dns);
-        chosen.filter_map(|server| server.parse().ok()).collect()
     }
 
     pub(crate) fn start_error(&self) -> Option<StartError> {

@@ -1,9 +1,9 @@
-//! Tests that all DNS servers of a Podman container know the names on its networks, and that it uses those of `--dns`.
+//! Tests that all DNS servers of a Podman container know the names on its networks.
 //!
 //! Podman lists the servers of a container's networks in random order. If they disagree, the container loses some of
 //! its names after some of its starts.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use engine::Outcome;
 use explain::Family;
@@ -30,7 +30,6 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     };
     let mut servers = container.resolver().servers;
     let foreign = foreign_server(&container, &servers);
-    let ignored = ignored_server(&container, &servers);
     servers.truncate(MAX_SERVERS);
 
     let mut added = cx.diagnosis().servers_added_in_podman(&container.network.name);
@@ -43,10 +42,6 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
 
     if let Some(server) = foreign {
         return report(&container, describe_foreign(&container, server));
-    }
-
-    if let Some(server) = ignored {
-        return report(&container, describe_ignored(&container, server));
     }
 
     let added_by = |server: IpAddr| added.iter().find(|(_, other)| *other == server).map(|(network, _)| network);
@@ -99,55 +94,6 @@ fn describe_foreign(container: &Container<'_>, server: IpAddr) -> String {
          or bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
          `podman network create` makes them",
         container.network.name
-    )
-}
-
-/// Returns a server from `--dns` that neither the container nor Trunkline asks. Podman drops that flag as soon as a
-/// plugin returns a server, and then only its API still knows about it.
-fn ignored_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAddr> {
-    let Container { cx, endpoint, .. } = *container;
-    let id = endpoint.container.id.as_ref()?;
-    let listed = cx.listing().as_ref().ok()?.iter().find(|listed| listed.id() == id.as_str())?;
-
-    let mut used = cx.app.engine.chosen_podman_servers(endpoint.namespace.inode);
-    if used.is_empty() && servers.iter().any(|server| container.is_forwarder(*server)) {
-        used = default_upstreams(container);
-    }
-    used.extend(servers);
-    let chosen = listed.chosen_dns_servers();
-    let is_caused_by_network = servers.iter().any(|server| endpoint.resolver.servers.contains(server));
-    if !is_caused_by_network || chosen.iter().any(|server| used.contains(server)) {
-        return None;
-    }
-    chosen.first().copied()
-}
-
-/// Returns the servers to which Trunkline's DNS server forwards the container's queries for public names.
-fn default_upstreams(container: &Container<'_>) -> Vec<IpAddr> {
-    let report = container.cx.app.metrics.dns.latest().unwrap_or_default();
-    let mut servers: Vec<IpAddr> = report.configured.iter().map(SocketAddr::ip).collect();
-    if servers.is_empty() {
-        servers = Sender::Host.resolver().servers;
-    }
-
-    // A cache on the host does not reveal its own servers, but most likely it has them from the same DHCP server.
-    if servers.iter().all(IpAddr::is_loopback) {
-        let leased = container.endpoint.lease.iter().flat_map(|lease| &lease.dns);
-        servers.extend(leased.copied().map(IpAddr::V4));
-    }
-    servers
-}
-
-fn describe_ignored(container: &Container<'_>, server: IpAddr) -> String {
-    let network = &container.network.name;
-    let fix = if container.network.settings.dns {
-        let bridge = format!("{}-dns", container.endpoint.name);
-        format!("run `podman network create --internal {bridge}`, and recreate the container on that network as well")
-    } else {
-        "recreate the container with --dns=none, and mount your own /etc/resolv.conf into it".to_owned()
-    };
-    format!(
-        "Podman ignores the container's --dns {server}, because network {network} provides a DNS server; hint: {fix}"
     )
 }
 

@@ -1,5 +1,7 @@
 //! Tests a Podman container that is on a Trunkline network and on one of Podman's own bridges, with aardvark-dns.
 
+mod chosen;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
@@ -8,7 +10,7 @@ use testkit::{DhcpServer, DnsServer, Host, Output, Podman, Switch, TestDaemon, u
 
 use super::fixture::{Behavior, REFUSED, Upstream};
 use super::parse_answer;
-use crate::fixtures::{advice, bin_dir, host, podman_socket};
+use crate::fixtures::{advice, bin_dir, host};
 
 const LAN: &str = "-o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 --ip-range 192.168.1.128/25 lan";
 
@@ -276,41 +278,6 @@ fn chosen_server_on_a_bridge_without_dns_is_reported() {
     fixture.run("app", "--network lan --network back --dns 192.168.1.1");
     fixture.run("plain", "--network lan --network podman");
     fixture.run("mixed", "--network lan --network podman --network back");
-    let report = advice::finished_check(&fixture.daemon, "");
-    assert!(!report.stdout.contains("[dns_"), "{report}");
-}
-
-#[test]
-fn chosen_server_that_podman_drops_is_reported() {
-    let (_switch, host, router, _upstream) = lan();
-    router.add_address("eth0", "192.168.1.2/24").unwrap();
-    let _chosen = Upstream::start(&router, "192.168.1.2", 2, Behavior::Normal);
-    let fixture = start_as_root(&host);
-    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
-
-    fixture.run("app", "--network lan --dns 192.168.1.2");
-    assert_eq!(fixture.dig("app", "169.254.53.53", "www.example.test"), "203.0.113.1");
-    let report = advice::finished_check(&fixture.daemon, "").stdout;
-    assert!(report.contains("[dns_servers_disagree]"), "{report}");
-    assert!(report.contains("192.168.1.2"), "{report}");
-
-    fixture.ok(&advice::arguments(&report, "podman network create"));
-    fixture.ok("rm -f -t 0 app");
-    fixture.run("app", "--network lan --network app-dns --dns 192.168.1.2");
-    let answers = [("www.example.test", "203.0.113.2"), ("web", "192.168.1.20")];
-    fixture.assert_answers("app", &["169.254.53.53"], &answers);
-    let report = advice::finished_check(&fixture.daemon, "");
-    assert!(!report.stdout.contains("[dns_"), "{report}");
-}
-
-#[test]
-fn chosen_server_that_answers_anyway_is_accepted() {
-    let (_switch, host, _router, _upstream) = lan();
-    let fixture = start_as_root(&host);
-    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
-
-    fixture.run("app", "--network lan --dns 192.168.1.1");
-    assert_eq!(fixture.dig("app", "169.254.53.53", "www.example.test"), "203.0.113.1");
     let report = advice::finished_check(&fixture.daemon, "");
     assert!(!report.stdout.contains("[dns_"), "{report}");
 }
