@@ -17,7 +17,7 @@ const CROWDED_HOST: usize = 64;
 
 /// `EADDRINUSE`, returned for a duplicate MAC address (macvlan, `macvlan_open`) or IP address (ipvlan,
 /// `ipvlan_addr4_validator_event`) on one parent. It can be transient, because a deleted namespace keeps its interfaces
-/// for about 20 ms.
+/// for a moment.
 pub(crate) const ADDRESS_IN_USE: i32 = 98;
 /// `EEXIST`, returned when an interface, address or route already exists.
 pub(crate) const EXISTS: i32 = 17;

@@ -308,7 +308,7 @@ pub trait Kernel: Send + Sync {
     ///
     /// Stops at the first error, which identifies the operation and its index. Earlier operations are not rolled back.
     ///
-    /// `DelLink` returns on the RTM_DELLINK notification instead of waiting 20 ms for the RCU grace period. A missing
+    /// `DelLink` returns on the RTM_DELLINK notification instead of waiting for the RCU grace period. A missing
     /// link or namespace counts as deleted. If the namespace outlives its path, the link is still deleted by tag.
     fn apply(&self, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error>;
 

@@ -14,7 +14,7 @@ use crate::setup::{packages, services};
 use crate::vm::{self, Job, KERNELS};
 use crate::{cargo, lab, probe, process, progress, sudo, supervisor};
 
-/// The time limit for the virtual machine. When it is emulated, the LAN demo takes about four minutes.
+/// The time limit for the virtual machine. When it is emulated, the LAN demo takes several minutes.
 const VM_TIMEOUT_SECONDS: u64 = 1800;
 
 /// How the demo in the virtual machine starts the line in which it gives up on Docker.

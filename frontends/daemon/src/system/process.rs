@@ -40,8 +40,8 @@ pub(crate) fn notify(state: NotifyState<'_>) {
     }
 }
 
-/// Raises the soft limit on open files to the hard limit. Each detach holds several sockets for a kernel grace period
-/// of about 20 ms, so 100 concurrent detaches can exceed the usual limit of 1024.
+/// Raises the soft limit on open files to the hard limit. Each detach holds several sockets for a kernel grace
+/// period, so 100 concurrent detaches can exceed the usual limit of 1024.
 pub(crate) fn raise_fd_limit() {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };

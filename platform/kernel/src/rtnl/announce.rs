@@ -13,7 +13,7 @@ use crate::sys::{Interface, PacketSocket};
 use crate::workers::Workers;
 use crate::{Announcement, Error, Namespace};
 
-/// The maximum number of concurrent packet socket closes. Each waits 10-20 ms for an RCU grace period (af_packet.c,
+/// The maximum number of concurrent packet socket closes. Each waits for an RCU grace period (af_packet.c,
 /// `packet_release`).
 const MAX_CONCURRENT_CLOSES: usize = 32;
 

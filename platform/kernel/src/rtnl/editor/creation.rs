@@ -151,7 +151,7 @@ impl LinkEditor<'_> {
     }
 
     /// Creates the link directly in its target namespace, using a socket in the host's namespace or [`Link::origin`].
-    /// Moving the link afterward would cost 20 ms of RCU grace periods.
+    /// Moving the link afterward would wait for RCU grace periods.
     fn create(&self, link: &Link, name: &str, index: Option<u32>) -> Result<Result<(), NetlinkError>, Error> {
         let peer = match &link.kind {
             LinkKind::Veth(Some(VethPeer { netns: Some((path, id)), .. })) => {
