@@ -95,6 +95,7 @@ const USERS: &[(Need, &[&str])] = &[
             "promises::",
             "runtimes",
             "setup::",
+            "upgrade::access::",
             "upgrade::definitions::",
             "vm::demo::",
             "vm::docker::",

@@ -131,6 +131,15 @@ impl Network {
         let has_address = addresses.stdout.contains(&format!("inet 10.{}.0.", self.number));
         (!has_address).then(|| format!("{subject}: {addresses}"))
     }
+
+    /// Returns the addresses and routes of the container that the older version has started, and whether the first
+    /// address of its subnet answers it. That is the router on a LAN, and the gateway on an overlay.
+    fn connection(&self, runtimes: &Runtimes<'_>) -> (String, bool) {
+        let Self { number, runtime, .. } = self;
+        let script = format!("ip -4 -o address | cut -d/ -f1; ip -4 route; ping -c 1 -w 2 10.{number}.0.1 >/dev/null");
+        let output = runtimes.inside(*runtime, &format!("old{number}"), &["sh", "-c", &script]);
+        (output.stdout.clone(), output.success())
+    }
 }
 
 fn parse(options: &str) -> BTreeMap<String, String> {
@@ -180,11 +189,20 @@ fn assert_definitions_survive(definitions: &[Definition]) {
     assert_containers_join(&runtimes, &networks, "old");
     let before = stored_options(&runtimes);
     assert_eq!(before.len(), networks.len());
+    let connections: Vec<_> = networks.iter().map(|network| network.connection(&runtimes)).collect();
 
     install_podman_plugin(&runtimes, &newer);
     runtimes.daemon.write().restart_as(&newer).unwrap();
     // This start reads whatever the first one has rewritten.
     runtimes.daemon.write().restart().unwrap();
+    for (network, connection) in networks.iter().zip(connections) {
+        let subject = format!("{:?} with {:?}", network.runtime, network.options);
+        // The routers have neither VLANs nor a route to a network in L3 mode.
+        let has_peer = network.driver != "ipvlan" && !network.options.contains_key("vlan");
+        assert!(connection.1 || !has_peer, "{subject} was never connected: {}", connection.0);
+        assert_eq!(network.connection(&runtimes), connection, "{subject}");
+    }
+
     for network in networks.iter().filter(|network| network.runtime == Docker) {
         // Docker would otherwise wait ten seconds for `sleep` to exit.
         runtimes.docker(["kill", &format!("old{}", network.number)]).unwrap();

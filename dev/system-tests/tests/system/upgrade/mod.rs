@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask upgrade` builds the older binary and passes its path in `TRUNKLINE_OLDER_BIN`.
 
+mod access;
 mod definitions;
 
 use std::path::PathBuf;
