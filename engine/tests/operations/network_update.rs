@@ -185,6 +185,14 @@ fn every_option_can_be_updated_exactly_when_its_help_says() {
     }
 }
 
+#[test]
+fn fixed_option_is_named_even_if_it_also_conflicts_with_other_settings() {
+    // The network has a range and a gateway, which DHCP does not allow.
+    let fixture = running(TestEngine::new(), "macvlan", &[]);
+    let error = update(&fixture.engine, "opt:dhcp=true").unwrap_err().to_string();
+    assert!(error.contains("cannot change the dhcp option"), "{error}");
+}
+
 /// Attaches the sandbox `c1` without a DHCP server's help.
 fn attach_statically(fixture: &TestEngine) {
     fixture.sandbox("c1");

@@ -86,25 +86,31 @@ impl NetworkUpdate {
         let mut warnings = Vec::new();
         let mut updated = network.clone();
         self.change_options(&mut updated)?;
+        // Validation would blame the settings that conflict with a fixed option, and removing those would not help.
+        self.reject_fixed_difference(network, &updated)?;
         self.change_labels(&mut updated, &mut warnings)?;
         self.change_subnets(&mut updated, &mut warnings)?;
 
         let resolved = spec_of(&updated).resolve()?;
         updated.settings = resolved.settings;
-        if let Some(setting) = fixed_difference(network, &updated) {
-            let is_on_lan = !network.settings.driver.is_overlay() && !network.has_own_dummy();
-            let hint = match self.options.get(option::PARENT.key) {
-                Some(parent) if is_on_lan && !parent.is_empty() && !network.settings.internal => {
-                    format!("to move it on this host, run `{}`", setup::move_command(network.name.as_str(), parent))
-                }
-                _ => "create a new network".to_owned(),
-            };
-            return Err(Error::Options(format!("cannot change the {setting} of an existing network; hint: {hint}")));
-        }
+        self.reject_fixed_difference(network, &updated)?;
 
         let known = spec_of(network).resolve().map(|resolved| resolved.warnings).unwrap_or_default();
         warnings.extend(resolved.warnings.into_iter().filter(|warning| !known.contains(warning)));
         Ok((updated, warnings))
+    }
+
+    fn reject_fixed_difference(&self, network: &Network, updated: &Network) -> Result<(), Error> {
+        let Some(setting) = fixed_difference(network, updated) else { return Ok(()) };
+
+        let is_on_lan = !network.settings.driver.is_overlay() && !network.has_own_dummy();
+        let hint = match self.options.get(option::PARENT.key) {
+            Some(parent) if is_on_lan && !parent.is_empty() && !network.settings.internal => {
+                format!("to move it on this host, run `{}`", setup::move_command(network.name.as_str(), parent))
+            }
+            _ => "create a new network".to_owned(),
+        };
+        Err(Error::Options(format!("cannot change the {setting} of an existing network; hint: {hint}")))
     }
 
     fn change_options(&self, network: &mut Network) -> Result<(), Error> {

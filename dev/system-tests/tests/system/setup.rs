@@ -121,11 +121,14 @@ fn existing_docker_networks_are_never_changed() {
 
     node.docker("network create -d macvlan --subnet 192.168.1.0/24 -o parent=eth0 lan");
     let networks = docker_networks(&node);
-    setup.assert_fails(&node.daemon, "", "[network_exists]");
+    let refusal = setup.assert_fails(&node.daemon, "", "[network_exists]");
     assert_eq!(docker_networks(&node), networks);
     setup.report(&node.daemon, "--name home");
     node.start_container("--net home", "first");
     node.ping("first", "192.168.1.1");
+
+    advice::run(&node.daemon, &refusal, "network migrate");
+    assert_eq!(node.docker("network inspect -f {{.Driver}} lan"), "trunkline-macvlan");
 
     node.docker("network rm lan");
     node.docker("network create -d trunkline-macvlan --ipam-driver trunkline -o parent=auto -o dhcp=true lan");

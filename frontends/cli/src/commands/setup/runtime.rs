@@ -139,7 +139,16 @@ impl Installed {
         let kind = self.runtime.kind();
         let product = kind.product_name();
         if !driver.starts_with("trunkline-") {
-            return Err(super::name_taken(&format!("{product} already has a network {name} with the {driver} driver")));
+            let problem = format!("{product} already has a network {name} with the {driver} driver");
+            if kind != model::Runtime::Docker || !matches!(driver.as_str(), "macvlan" | "ipvlan") {
+                return Err(super::name_taken(&problem));
+            }
+
+            let message = format!(
+                "{problem}; hint: convert it with `trunkline network migrate {name}`, or choose another name with \
+                 `trunkline setup --name NAME`"
+            );
+            return Err(super::failure(ErrorCode::NetworkExists, message));
         }
 
         // A network that Docker created has another name if a different LAN of the cluster had this one first.
