@@ -138,7 +138,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Browser, &["web::page::"]),
     (Need::Router, &["dhcp::isc_", "dhcp::kea_", "docs::real_programs::", "matrix::"]),
     (Need::Bgp, &["vm::route_export::"]),
-    (Need::Caddy, &["docs::clusters::proxy_", "docs::expose::recipes_", "docs::real_programs::"]),
+    (Need::Caddy, &["docs::clusters::proxy_", "docs::expose::recipes_", "docs::hosts_", "docs::real_programs::"]),
     (Need::NssResolve, &["docs::"]),
     (Need::SerfPackage, &["package::gossip_"]),
     (Need::PodmanCompose, &["docs::podman::"]),

@@ -131,6 +131,7 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     "overlay_faults::store_member_",
     // These boot several machines, or one machine many times.
     "docs::clusters::",
+    "docs::hosts_in_git::",
     "docs::install_",
     "docs::shell::machines_",
     "lifecycle::first_host_",

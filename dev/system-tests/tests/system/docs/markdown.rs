@@ -1,6 +1,7 @@
 //! Extracts test steps from a Markdown page. The language of a code block determines how it is tested:
 //!
-//! - `sh`: a script. Every command must succeed.
+//! - `sh`: a script. Every command must succeed. If it starts with `#!/bin/sh`, it is a file to write instead, whose
+//!   second line is a comment that contains its path.
 //! - `console`: commands that start with `$ `, each optionally followed by its standard output. In the output, `...`
 //!   matches any text, and spacing and hexadecimal IDs may differ. In a command, a word such as `tl1-...` stands for
 //!   the latest word of earlier output that starts that way, which a reader would copy and paste.
@@ -12,6 +13,8 @@
 
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 use regex::Regex;
+
+const SHEBANG: &str = "#!/bin/sh\n";
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
@@ -68,10 +71,11 @@ pub(super) fn parse(page: &str) -> Result<Vec<Block>, String> {
 
 fn parse_code(language: &str, code: String) -> Result<Vec<Action>, String> {
     match language {
-        "sh" => Ok(vec![Action::Run { script: code, expected: String::new() }]),
+        "sh" if !code.starts_with(SHEBANG) => Ok(vec![Action::Run { script: code, expected: String::new() }]),
         "console" => parse_console(&code),
-        "yaml" | "toml" | "ini" => {
-            let path = code.lines().next().and_then(|line| line.strip_prefix("# ")).filter(|path| !path.contains(' '));
+        "sh" | "yaml" | "toml" | "ini" => {
+            let comment = code.trim_start_matches(SHEBANG).lines().next();
+            let path = comment.and_then(|line| line.strip_prefix("# ")).filter(|path| !path.contains(' '));
             let path = path.ok_or("the first line must be a comment with the file's path")?.to_owned();
             Ok(vec![Action::Write { path, content: code }])
         }

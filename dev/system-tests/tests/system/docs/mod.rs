@@ -7,6 +7,7 @@ pub(crate) mod cni;
 mod examples;
 mod expose;
 mod guides;
+mod hosts_in_git;
 mod lan;
 mod markdown;
 mod older_overlays;
