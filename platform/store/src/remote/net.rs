@@ -339,18 +339,23 @@ impl AsyncWrite for Stream {
     }
 }
 
-#[test]
-fn error_names_a_damaged_file_without_quoting_it() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let path = file.path().display().to_string();
-    for text in [
-        "-----BEGIN PRIVATE KEY----- AAAA -----END PRIVATE KEY-----\n",
-        "-----BEGIN PRIVATE KEY----- AAAA\n",
-        "-----BEGIN PRIVATE KEY-----\nAA!A\n-----END PRIVATE KEY-----\n",
-    ] {
-        std::fs::write(&path, text).unwrap();
-        let error = roots(file.path()).unwrap_err().to_string();
-        assert!(error.contains(&path), "{error}");
-        assert!(!error.replace(&path, "").contains(|c: char| c.is_ascii_digit()), "{error}");
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_names_a_damaged_file_without_quoting_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().display().to_string();
+        for text in [
+            "-----BEGIN PRIVATE KEY----- AAAA -----END PRIVATE KEY-----\n",
+            "-----BEGIN PRIVATE KEY----- AAAA\n",
+            "-----BEGIN PRIVATE KEY-----\nAA!A\n-----END PRIVATE KEY-----\n",
+        ] {
+            std::fs::write(&path, text).unwrap();
+            let error = roots(file.path()).unwrap_err().to_string();
+            assert!(error.contains(&path), "{error}");
+            assert!(!error.replace(&path, "").contains(|c: char| c.is_ascii_digit()), "{error}");
+        }
     }
 }
