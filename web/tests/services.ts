@@ -32,15 +32,19 @@ await step(session, "an unhealthy service keeps the overview from saying that al
 await step(session, "a paused service is paused in every view, and its host is not blamed", async () => {
   await shown(state("music", "Running"));
   await request("pause music");
-  await state("music", "Paused").click();
-  await shown(title("music"));
-  await shown(panel.getByText("Paused", { exact: true }));
-  assert.equal(await panel.getByText("not responding").count(), 0);
-  await page.getByRole("link", { name: "List" }).click();
-  await shown(state("music", "Paused", "Containers"));
-  await shown(state("photos", "Unhealthy", "Containers"));
-  await page.goBack();
-  await request("unpause music");
+  try {
+    await state("music", "Paused").click();
+    await shown(title("music"));
+    await shown(panel.getByText("Paused", { exact: true }));
+    assert.equal(await panel.getByText("not responding").count(), 0);
+    await page.getByRole("link", { name: "List" }).click();
+    await shown(state("music", "Paused", "Containers"));
+    await shown(state("photos", "Unhealthy", "Containers"));
+    await page.goBack();
+  } finally {
+    // With cgroup v1, a paused container cannot be killed, so a failed test would never end.
+    await request("unpause music");
+  }
   await shown(state("music", "Running"));
 });
 

@@ -34,10 +34,12 @@ function fields(item: Item): { own: (string | null)[]; context: (string | null |
   }
 }
 
-/** Returns a container's names with its network, such as `redis.backend.internal`. */
+/** Returns a container's names in DNS, such as `redis.backend.internal`. */
 function qualifiedNames(item: Item): string[] {
   if (item.kind !== "endpoint") return [];
-  return [item.data.name, ...item.data.aliases].map((name) => `${name}.${item.network.name}.internal`.toLowerCase());
+  const domains = [`${item.network.name}.internal`, "dns.trunkline"];
+  const names = [item.data.name, ...item.data.aliases];
+  return names.flatMap((name) => domains.map((domain) => `${name}.${domain}`.toLowerCase()));
 }
 
 /** Splits text at the punctuation of the page and of `endpoint ls`, whose rows also have a path that the page lacks. */

@@ -36,7 +36,9 @@ function Busiest({ cluster }: { cluster: Cluster }) {
   const active = cluster.endpoints.filter(({ id }) => traffic.throughput(id) > 0);
   const ranked = active.map((item) => ({ item, total: recent(item.id) })).sort((a, b) => b.total - a.total);
   const endpoints = ranked.slice(0, BUSIEST_ROWS).map(({ item }) => item);
-  return <EndpointList title="Busiest containers" endpoints={endpoints} details={["host", "network"]} />;
+  const isLimited = cluster.topology.redacted && cluster.hosts.length > 1;
+  const title = isLimited ? "Busiest containers on this host" : "Busiest containers";
+  return <EndpointList title={title} endpoints={endpoints} details={["host", "network"]} />;
 }
 
 export function Overview({ cluster }: { cluster: Cluster }) {
