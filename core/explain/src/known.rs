@@ -7,7 +7,7 @@ use model::{FindingCode, HostId, Subject};
 
 use crate::context::RequestContext;
 use crate::query::Membership;
-use crate::{Cause, Report, Step};
+use crate::{Cause, Report, Step, step};
 
 /// Returns the daemon's findings about the hosts, the store and the networks on the path, unless `report` has named the
 /// cause.
@@ -119,18 +119,16 @@ pub(crate) fn outdated(cx: &RequestContext<'_>, host: &HostId, step: Step) -> St
         .defer_to_check(format!("Restore its connection to the store. On {host}, run `trunkline check`"))
 }
 
-/// Returns the daemon's hint about one of this host's `parents`, if that is unusable and the hint offers to replace it.
-pub(crate) fn replacement_fix(cx: &RequestContext<'_>, parents: &[&str]) -> Option<String> {
+/// Returns the daemon's hint about one of this host's `parents`, if that is unusable.
+pub(crate) fn parent_fix(cx: &RequestContext<'_>, parents: &[&str]) -> Option<String> {
     if parents.is_empty() {
         return None;
     }
 
     let is_about_parent = |it: &Finding| it.code.is_unusable_parent() && parents.contains(&it.name.as_str());
-    let hint = cx.observer.findings().into_iter().find(is_about_parent)?.hint;
-    let mut fix = hint.filter(|hint| hint.contains(model::setup::COMMAND))?;
-    fix.get_mut(..1)?.make_ascii_uppercase();
+    let hint = cx.observer.findings().into_iter().find(is_about_parent)?.hint?;
     // A report prints only the last command on a line of its own, where it would be mistaken for the whole fix.
-    Some(fix.replace("` and `", " && "))
+    Some(step::sentence(&hint).replace("` and `", " && "))
 }
 
 /// Returns whether this host has an unfinished migration of `network`.

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use model::FindingCode;
+use model::view::Finding;
+
 use crate::capture::{Hop, ProbeCapture};
 use crate::context::RequestContext;
 use crate::diagnose::{Leg, counted_block, firewall_block};
@@ -227,13 +230,13 @@ fn too_large(cx: &RequestContext<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32)
     let network =
         trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| cx.place_of(hop.at).network);
     // A tunnel's padding can let slightly larger packets pass than the overlay's MTU may be set to. The network's
-    // warning then has the value that works. Otherwise, that warning may be about a host that is not on this path.
-    let view = cx.inventory.networks.iter().find(|view| Some(&view.name) == network.as_ref());
-    if let Some(view) = view
-        && let Some((problem, Some(hint))) = view.warnings.first().map(|warning| model::split_hint(warning))
-        && cx.observer.try_option(&view.name, "mtu", &largest.to_string()).is_err()
+    // finding then has the value that works. Otherwise, that finding may be about a host that is not on this path.
+    if let Some(name) = &network
+        && cx.observer.try_option(name, "mtu", &largest.to_string()).is_err()
+        && let Some(Finding { problem, hint: Some(hint), .. }) =
+            cx.observer.findings().into_iter().find(|it| it.code == FindingCode::MtuMismatch && it.name == *name)
     {
-        return fail(Place::default()).note(step::sentence(problem)).with_fix(step::sentence(&hint));
+        return fail(Place::default()).note(step::sentence(&problem)).with_fix(step::sentence(&hint));
     }
 
     let lower = match network {

@@ -107,8 +107,8 @@ fn of_endpoint(leg: &Leg<'_>, end: &PathEnd<'_>, endpoint: &EndpointView) -> Opt
         };
         let step = Step::failed(StepKind::Interface, Cause::InterfaceMissing, cx.place(site), summary);
         let parent = cx.inventory.network(&endpoint.network_id).filter(|_| site.host == cx.inventory.this);
-        return Some(match parent.and_then(|network| crate::known::replacement_fix(cx, &[&network.parent])) {
-            Some(replacement) => step.note("Its parent interface is unusable").with_fix(replacement),
+        return Some(match parent.and_then(|network| crate::known::parent_fix(cx, &[&network.parent])) {
+            Some(hint) => step.note("Its parent interface is unusable").with_fix(hint),
             None => step.defer_to_check(fix),
         });
     };
@@ -162,7 +162,7 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
 
     if let Some(&at) = stack.iter().rfind(|at| !at.link.up) {
         let step = fail(at, StepKind::Interface, Cause::InterfaceDown, "is down").with_fix(link_set(at, "up"));
-        return Some(offer_replacement(leg, &stack, step));
+        return Some(with_parent_fix(leg, &stack, step));
     }
     for &at in &stack {
         if let Some(bridge) = missing_bridge(at) {
@@ -179,18 +179,14 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
     let is_bridge = at.link.kind == "bridge";
     let fix =
         if is_bridge { "Check that the bridge has an active port" } else { "Check its cable and the switch port" };
-    Some(offer_replacement(
-        leg,
-        &stack,
-        fail(at, StepKind::Interface, Cause::NoCarrier, "has no carrier").with_fix(fix),
-    ))
+    Some(with_parent_fix(leg, &stack, fail(at, StepKind::Interface, Cause::NoCarrier, "has no carrier").with_fix(fix)))
 }
 
-/// Gives `step` the daemon's advice if a parent in `stack` is unusable, and another interface may have replaced it.
-fn offer_replacement(leg: &Leg<'_>, stack: &[Interface<'_>], step: Step) -> Step {
+/// Gives `step` the daemon's advice if a parent in `stack` is unusable. Only the daemon knows what may replace it.
+fn with_parent_fix(leg: &Leg<'_>, stack: &[Interface<'_>], step: Step) -> Step {
     let this = leg.cx.this_host();
     let names = Vec::from_iter(stack.iter().filter(|at| *at.site == this).map(|at| at.link.name.as_str()));
-    match crate::known::replacement_fix(leg.cx, &names) {
+    match crate::known::parent_fix(leg.cx, &names) {
         Some(fix) => step.with_fix(fix),
         None => step,
     }

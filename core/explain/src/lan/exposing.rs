@@ -107,7 +107,7 @@ fn expose(cx: &RequestContext<'_>, name: &str) -> String {
         Ok(report) => report,
         Err(reason) => {
             let (reason, hint) = model::split_hint(&reason);
-            if let Some(hint) = hint.filter(|hint| hint.contains("--port")) {
+            if let Some(hint) = hint {
                 return format!("Trunkline {reason}. To expose it anyway, {hint}");
             }
             return format!(
