@@ -195,6 +195,11 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
         warnings.push(
             "`docker network inspect` keeps showing the original settings; hint: use `trunkline network inspect`",
         );
+        // Docker does not pass a network's labels to its driver, so it is not known whether Compose has created it.
+        warnings.push(
+            "if a Compose file defines this network, the next `down` and `up` undo this update; hint: make the same \
+             change in that file, where options go under driver_opts",
+        );
     }
 
     if has_remote && raises_mtu && !after.driver.is_overlay() {

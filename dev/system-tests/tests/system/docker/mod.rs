@@ -32,7 +32,9 @@ fn docker_networks_need_a_subnet_and_follow_updates() {
     let lan = "--subnet 192.168.1.0/24 --gateway 192.168.1.1 --ip-range 192.168.1.16/32";
     node.docker(&format!("{MACVLAN} {lan} -o parent=eth0 -o name=mcv mcv"));
     node.start_container("--net mcv", "c0");
-    node.ok("network update --gateway 192.168.1.254 --ip-range 192.168.1.16/28 -o host_access=true mcv");
+    let update = "network update --gateway 192.168.1.254 --ip-range 192.168.1.16/28 -o host_access=true mcv";
+    let updated = node.daemon.cli(update.split(' ')).unwrap();
+    assert!(updated.success() && updated.stderr.contains("Compose"), "{updated}");
     node.start_container("--net mcv", "c1");
     for container in ["c0", "c1"] {
         assert!(node.inside(container, "ip route").contains("default via 192.168.1.254"));
