@@ -5,13 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use model::Runtime;
 use model::view::EndpointView;
 
+use crate::containers::{self, Found};
 use crate::context::RequestContext;
 use crate::dns::{self, Resolution};
 use crate::inventory::{PathEnd, Site};
 use crate::lan::names::{self, Announcement};
 use crate::observation::{Route, Space};
 use crate::path::Path;
-use crate::{Cause, Error, Family, Protocol, Status, Step, StepKind, containers, lan};
+use crate::{Cause, Error, Family, Protocol, Status, Step, StepKind, known, lan};
 
 /// One address of the destination.
 pub(crate) struct Candidate<'a> {
@@ -148,35 +149,21 @@ impl<'a> Search<'a, '_> {
             resolution = dns::resolve_container(cx, source, name, &self.families());
         }
 
-        let step = match resolution {
-            None => return self.recorded(named, &[]),
-            Some(Resolution::Found(addresses, step)) => {
-                let resolved = self.resolved(&addresses, &step, named)?;
-                // DNS does not know which of the source's networks the request has selected.
-                if !source.pinned || !resolved.is_intended() {
-                    return Ok(resolved);
-                }
-                step
-            }
+        match resolution {
+            None => self.recorded(named, None),
+            Some(Resolution::Found(addresses, step)) => self.resolved(&addresses, &step, named),
             // The name may mean a container on the bridge, and not one of those in the records.
             Some(Resolution::SilentOnBridge(server, step)) => {
-                return Ok(Destination::Missing(unreachable_aardvark(cx, source, server, step)));
+                Ok(Destination::Missing(unreachable_aardvark(cx, source, server, step)))
             }
             Some(Resolution::Failed(step) | Resolution::Silent(_, step) | Resolution::SilentForHost(.., step)) => {
-                let mut destination = self.recorded(named, &[])?;
-                if let Destination::Addresses(candidates) = &mut destination {
-                    for candidate in candidates {
-                        candidate.unresolved = Some(step.clone());
-                    }
-                }
-                return Ok(destination);
+                self.recorded(named, Some(&step))
             }
-        };
-        self.recorded(named, &[step])
+        }
     }
 
     /// Returns an address of each of `ends` in each family. A host has no name in DNS, so one address is enough.
-    fn recorded(&self, ends: &[PathEnd<'a>], steps: &[Step]) -> Result<Destination<'a>, Error> {
+    fn recorded(&self, ends: &[PathEnd<'a>], failed_lookup: Option<&Step>) -> Result<Destination<'a>, Error> {
         let families = self.families();
         let mut candidates = Vec::new();
         for &family in &families {
@@ -185,7 +172,8 @@ impl<'a> Search<'a, '_> {
                 if (!is_host || candidates.is_empty())
                     && let Some(address) = address_of(self.cx, end, self.source, family)
                 {
-                    candidates.push(Candidate { end: end.clone(), address, steps: steps.to_vec(), unresolved: None });
+                    let unresolved = failed_lookup.cloned();
+                    candidates.push(Candidate { end: end.clone(), address, steps: Vec::new(), unresolved });
                 }
             }
         }
@@ -202,14 +190,14 @@ impl<'a> Search<'a, '_> {
         let Some(resolution) = dns::resolve(cx, source, name, &self.families()) else {
             return Ok(Destination::Missing(Vec::new()));
         };
-        if !matches!(resolution, Resolution::Found(..))
-            && named.is_empty()
-            && let Some(destination) = self.by_runtime()?
-        {
+        let is_unknown = !matches!(resolution, Resolution::Found(..)) && named.is_empty();
+        let host = source.site.as_ref().map_or(&cx.inventory.this, |site| &site.host);
+        let namesakes = if is_unknown { containers::search(cx, host, name) } else { Vec::new() };
+        if let Some(destination) = self.by_runtime(&namesakes)? {
             return Ok(destination);
         }
 
-        Ok(Destination::Missing(match resolution {
+        let mut steps = match resolution {
             Resolution::Found(addresses, step) => return self.resolved(&addresses, &step, named),
             Resolution::Failed(step) => vec![step],
             Resolution::Silent(server, step) if source.site.is_none() => match lan::former_owner(cx, server) {
@@ -221,7 +209,12 @@ impl<'a> Search<'a, '_> {
             Resolution::SilentForHost(host, server, step) => {
                 unreachable_server(cx, &cx.inventory.host(&host), server, step)
             }
-        }))
+        };
+        let last = steps.last_mut().filter(|_| is_unknown && namesakes.is_empty());
+        if let Some(failure) = last.filter(|step| dns::is_mistyped(cx, name, step)) {
+            known::state_absence(cx, &format!("the name {name}"), failure);
+        }
+        Ok(Destination::Missing(steps))
     }
 
     /// Finds the owners of the `addresses` that DNS has returned, which should be among the `named` containers.
@@ -257,11 +250,9 @@ impl<'a> Search<'a, '_> {
         Ok(Destination::Addresses(candidates))
     }
 
-    /// Asks the runtimes about a name that does not resolve. Returns `None` if they cannot explain that.
-    fn by_runtime(&self) -> Result<Option<Destination<'a>>, Error> {
+    /// Examines `all` containers that have a name that does not resolve. Returns `None` if they cannot explain that.
+    fn by_runtime(&self, all: &[Found]) -> Result<Option<Destination<'a>>, Error> {
         let Self { cx, source, name, .. } = *self;
-        let host = source.site.as_ref().map_or(&cx.inventory.this, |site| &site.host);
-        let all = containers::search(cx, host, name);
         let Some(first) = all.first() else { return Ok(None) };
         if let Some(step) = first.obstacle(cx) {
             return Ok(Some(Destination::Missing(vec![step])));
@@ -277,19 +268,13 @@ impl<'a> Search<'a, '_> {
         }
         let running = all.iter().filter(|found| found.is_running());
         let ends: Vec<PathEnd<'a>> = running.map(|found| found.end(cx)).collect();
-        self.recorded(&ends, &[]).map(Some)
+        self.recorded(&ends, None).map(Some)
     }
 }
 
 impl Candidate<'_> {
     pub(crate) fn is_intended(&self) -> bool {
         self.steps.iter().all(|step| step.status != Status::Failed)
-    }
-}
-
-impl Destination<'_> {
-    fn is_intended(&self) -> bool {
-        matches!(self, Self::Addresses(candidates) if candidates.iter().all(Candidate::is_intended))
     }
 }
 

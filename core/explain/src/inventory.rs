@@ -55,6 +55,8 @@ pub(crate) struct PathEnd<'a> {
     pub(crate) runtime: Option<Found>,
     /// Whether this is a DNS server that only the source uses. Its host must not query it on a container's word.
     pub(crate) is_private_server: bool,
+    /// Whether this host sends the probes in place of a source outside the cluster.
+    pub(crate) is_stand_in: bool,
 }
 
 impl<'a> PathEnd<'a> {
@@ -86,7 +88,7 @@ impl<'a> PathEnd<'a> {
     }
 }
 
-fn egress_addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> + '_ {
+pub(crate) fn egress_addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> + '_ {
     endpoint.egress.iter().flat_map(|egress| &egress.addresses).map(|address| address.addr())
 }
 

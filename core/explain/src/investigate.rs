@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::containers::unknown::UnknownRuntime;
 use crate::containers::{self, Found, ports};
 use crate::context::RequestContext;
 use crate::destination::{Candidate, Destination, Search, find_owner, validate};
@@ -16,7 +15,7 @@ use crate::runtime::Selector;
 use crate::url::Url;
 use crate::{
     Cause, Error, Family, Place, Report, Request, Status, Step, StepKind, Target, Verdict, known, lan, multicast,
-    processes, several, step, verdict, web,
+    processes, several, source, step, verdict, web,
 };
 
 /// Tests whether the request's source can reach its destination, and explains the result.
@@ -98,12 +97,17 @@ fn investigate<'a>(cx: &'a RequestContext<'a>, request: &Request) -> Result<Repo
     let has_replicas = candidates.windows(2).any(|pair| pair[0].end.name != pair[1].end.name);
     several::test(cx, &path, candidates, |Candidate { end, address, steps, unresolved }| {
         let mut path = Path { destination: end, to: SocketAddr::new(address, target.port), ..path.clone() };
+        let remark = source::follow_route(cx, &mut path);
         let mut tested = follow(cx, request, name, &mut path, steps)?;
         if let Some(lookup) = unresolved {
             add_failed_lookup(&path, name, lookup, &mut tested);
         }
         let shown = if has_replicas { name } else { &path.destination.name };
-        Ok(verdict::report(cx, &path, shown, tested))
+        let mut report = verdict::report(cx, &path, shown, tested);
+        if let Some(remark) = remark {
+            report.summary = format!("{}. {remark}", report.summary);
+        }
+        Ok(report)
     })
 }
 
@@ -157,7 +161,7 @@ fn follow<'a>(
     }
 
     let addressed_host = path.destination.site.clone().filter(|site| site.space == Space::Host);
-    select_endpoints(cx, path);
+    select_destination(cx, path);
     if let Some(exposed) = Exposed::find(path) {
         let result = exposed.test(cx, path, |path| test(cx, path))?;
         steps.extend(result.steps);
@@ -229,15 +233,14 @@ fn find_source<'a>(cx: &RequestContext<'a>, name: &str) -> Result<(PathEnd<'a>, 
 }
 
 fn missing_source(cx: &RequestContext<'_>, name: &str) -> Error {
-    let hint = "use the name of a container or a host, `host` or an IP address";
+    let message = format!(
+        "source {name:?} not found: no container or host has that name; hint: check its spelling with \
+         `trunkline endpoint ls`, or use `host` or an IP address"
+    );
     match cx.unknown_runtime() {
         Some(runtime) if runtime.is_slow() => runtime.error(name),
-        Some(UnknownRuntime { silence, host }) => Error::NotFound(format!(
-            "source {name:?} not found, but on {host}, {}; hint: if it is one of them, {}; otherwise, {hint}",
-            silence.problem(),
-            silence.hint()
-        )),
-        None => Error::NotFound(format!("source {name:?} not found; hint: {hint}")),
+        Some(runtime) => Error::NotFound(format!("{message}. {}", runtime.caveat())),
+        None => Error::NotFound(message),
     }
 }
 
@@ -284,8 +287,8 @@ fn source_obstacle(cx: &RequestContext<'_>, source: &PathEnd<'_>, destination: &
     if is_itself { found.stopped(cx) } else { found.obstacle(cx) }
 }
 
-/// Puts the endpoints that the path uses first, and replaces a host with the container that publishes the port.
-fn select_endpoints<'a>(cx: &RequestContext<'a>, path: &mut Path<'a>) {
+/// Replaces a host with the container that publishes the port, and puts the endpoint that has the address first.
+fn select_destination<'a>(cx: &RequestContext<'a>, path: &mut Path<'a>) {
     let to = path.to.ip();
     if let Some(site) = &path.destination.site
         && site.space == Space::Host
@@ -295,15 +298,6 @@ fn select_endpoints<'a>(cx: &RequestContext<'a>, path: &mut Path<'a>) {
     }
 
     path.destination.endpoints.sort_by_key(|endpoint| !endpoint.ips().any(|own| own == to));
-    if !path.source.pinned {
-        path.source.endpoints.sort_by_key(|endpoint| {
-            let is_on_link = endpoint.addresses.iter().any(|own| own.contains(&to));
-            (!is_on_link, cx.inventory.is_overlay(&endpoint.network_id))
-        });
-    } else if path.from.is_none() && path.source.endpoints.len() > 1 {
-        path.from =
-            path.source.endpoint().and_then(|endpoint| endpoint.ips().find(|own| Family::of(*own) == Family::of(to)));
-    }
 }
 
 /// Tests as much as possible of a path whose source Trunkline cannot send from.
@@ -323,7 +317,7 @@ fn from_outside<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Result<T
         let others = inventory.hosts.iter().map(|(id, ..)| id).filter(|host| **host != site.host);
         let stand_in = inventory.host(others.min_by_key(|host| **host != inventory.this).unwrap_or(&site.host));
         method = format!("The probe was sent from {} instead", stand_in.name);
-        let mut substitute = Path { source: stand_in, from: None, ..path.clone() };
+        let mut substitute = Path { source: PathEnd { is_stand_in: true, ..stand_in }, from: None, ..path.clone() };
         steps = substitute.test(cx).steps;
         path.destination = substitute.destination;
 

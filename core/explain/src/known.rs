@@ -107,6 +107,13 @@ pub(crate) fn no_such_container(cx: &RequestContext<'_>, step: Step, guess: &str
     }
 }
 
+/// Starts the summary of `step` by saying that no container has `what`, unless this host cannot know that.
+pub(crate) fn state_absence(cx: &RequestContext<'_>, what: &str, step: &mut Step) {
+    if !lacks_store(cx, &cx.inventory.this) {
+        step.summary = format!("No container has {what}. {}", step.summary);
+    }
+}
+
 /// Returns whether the records of `host` may be out of date.
 pub(crate) fn lacks_store(cx: &RequestContext<'_>, host: &HostId) -> bool {
     cx.observer.membership(host) == Membership::Disconnected
@@ -131,8 +138,7 @@ pub(crate) fn parent_fix(cx: &RequestContext<'_>, parents: &[&str]) -> Option<St
     Some(step::sentence(&hint).replace("` and `", " && "))
 }
 
-/// Returns whether this host has an unfinished migration of `network`.
-pub(crate) fn is_migrating(cx: &RequestContext<'_>, network: &str) -> bool {
-    let findings = cx.observer.findings();
-    findings.iter().any(|finding| finding.code == FindingCode::MigrationUnfinished && finding.name == network)
+/// Returns this host's finding with `code` about the object `name`.
+pub(crate) fn finding(cx: &RequestContext<'_>, code: FindingCode, name: &str) -> Option<Finding> {
+    cx.observer.findings().into_iter().find(|finding| finding.code == code && finding.name == name)
 }

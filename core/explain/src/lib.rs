@@ -66,6 +66,7 @@ mod request;
 mod rule;
 pub mod runtime;
 mod several;
+mod source;
 mod step;
 mod trail;
 mod url;

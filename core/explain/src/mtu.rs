@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use model::FindingCode;
-use model::view::Finding;
 
 use crate::capture::{Hop, ProbeCapture};
 use crate::context::RequestContext;
@@ -11,7 +10,7 @@ use crate::diagnose::{Leg, counted_block, firewall_block};
 use crate::inventory::Site;
 use crate::observation::{Class, Flow, Space};
 use crate::query::{Action, Answer};
-use crate::{Cause, Place, Protocol, Status, Step, StepKind, narrate, network_policy, path, step, trail};
+use crate::{Cause, Place, Protocol, Status, Step, StepKind, known, narrate, network_policy, path, step, trail};
 
 /// A size that every link carries, in bytes.
 const SMALL: u32 = 68;
@@ -233,10 +232,10 @@ fn too_large(cx: &RequestContext<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32)
     // finding then has the value that works. Otherwise, that finding may be about a host that is not on this path.
     if let Some(name) = &network
         && cx.observer.try_option(name, "mtu", &largest.to_string()).is_err()
-        && let Some(Finding { problem, hint: Some(hint), .. }) =
-            cx.observer.findings().into_iter().find(|it| it.code == FindingCode::MtuMismatch && it.name == *name)
+        && let Some(finding) = known::finding(cx, FindingCode::MtuMismatch, name)
+        && let Some(hint) = finding.hint
     {
-        return fail(Place::default()).note(step::sentence(&problem)).with_fix(step::sentence(&hint));
+        return fail(Place::default()).note(step::sentence(&finding.problem)).with_fix(step::sentence(&hint));
     }
 
     let lower = match network {

@@ -89,11 +89,13 @@ fn can_use(cx: &RequestContext<'_>, path: &Path<'_>, address: IpAddr) -> bool {
 /// Probes all addresses, and returns those that reply. Returns `None` if the source cannot send.
 fn sample(cx: &RequestContext<'_>, path: &Path<'_>, candidates: &[Candidate<'_>]) -> Option<Vec<IpAddr>> {
     let site = path.source.site.as_ref()?;
+    // A container's route to each address selects the source address.
+    let from = path.from.filter(|_| !site.space.is_container());
     let mut answered = Vec::new();
     let mut pending: Vec<IpAddr> = candidates.iter().map(|candidate| candidate.address).collect();
     for _ in 0..SAMPLES {
         for batch in pending.chunks(BATCH_SIZE) {
-            let flows = batch.iter().map(|to| cx.flow(path.protocol, path.from, (*to, path.to.port()).into()));
+            let flows = batch.iter().map(|to| cx.flow(path.protocol, from, (*to, path.to.port()).into()));
             let Answer::Outcomes(outcomes) = cx.act(site, Action::Sample(flows.collect()))? else { return None };
             for (address, outcome) in batch.iter().zip(outcomes) {
                 if outcome == Outcome::Completed {

@@ -69,7 +69,7 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
     print_line("Starting three hosts in private network namespaces. Your own network is not changed.");
     let switch = Switch::plain()?;
     let router = Host::joined("router", &switch, "192.168.1.1/24")?;
-    let _dhcp = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,12h", &["--no-ping"])?;
+    let _dhcp_and_dns = DhcpServer::home_router(&router, &["--dhcp-range=192.168.1.100,192.168.1.199,12h"])?;
     let hosts = (1..=3).map(|n| host(&switch, n)).collect::<Result<Vec<_>, _>>()?;
     let start = |host| TestDaemon::start_with(host, &["--host-name", Host::name(host)]);
     let daemons = hosts.iter().map(start).collect::<Result<Vec<_>, _>>()?;
@@ -87,12 +87,16 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
     block_worker(&daemons)?;
 
     let stop = StopSignal::register()?;
-    let cli = format!("sudo {} --socket {}", daemons[0].program().display(), daemons[0].socket().display());
     print_line(format!(
         "\nOpen {}\n\nOne thing is broken: worker cannot reach redis:6379. Use Explain on the page to find out why.\n\
-         To use the command line: {cli} status\n\nPress Ctrl-C to stop and clean up.",
+         To use the command line of a host:",
         server.url()
     ));
+    for daemon in &daemons {
+        let cli = format!("sudo {} --socket {}", daemon.program().display(), daemon.socket().display());
+        print_line(format!("  {}: {cli} status", daemon.host().name()));
+    }
+    print_line("\nPress Ctrl-C to stop and clean up.");
     while !stop.is_received() {
         std::thread::sleep(StopSignal::POLL_INTERVAL);
     }

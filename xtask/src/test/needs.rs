@@ -103,7 +103,7 @@ const USERS: &[(Need, &[&str])] = &[
         ],
     ),
     (Need::Package, &["bystander::", "docs::", "kernel_reboot::", "lifecycle::", "package::"]),
-    (Need::WebPage, &["demo::web_", "docs::install_", "docs::readme_", "package::web_", "web::"]),
+    (Need::WebPage, &["demo::web_", "docs::install_", "docs::readme_", "explain::demo::", "package::web_", "web::"]),
     (Need::PodmanWithCni, &["cni::runtimes::podman_", "cni::runtimes::policy_", "cni::runtimes::runtimes_"]),
     (
         Need::Consul,

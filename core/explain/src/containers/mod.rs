@@ -257,7 +257,7 @@ impl Found {
         let step = Step::failed(StepKind::Interface, Cause::ContainerDisconnected, self.place(cx), summary);
         // Connecting it by hand would lose the addresses and aliases that the migration has saved.
         if let NetworkMode::Network(network) = mode
-            && crate::known::is_migrating(cx, network)
+            && crate::known::finding(cx, FindingCode::MigrationUnfinished, network).is_some()
         {
             return Some(step.with_fix(format!("To finish the migration, run `trunkline network migrate {network}`")));
         }

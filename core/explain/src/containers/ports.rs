@@ -84,7 +84,7 @@ impl Closed {
         let all = on_host(cx, host, Selector::Port(protocol, port));
         if let Some((endpoint, url)) = lan::ports::moved_to_lan(cx, &all, port) {
             let note = format!("{} publishes its ports on its own address, not on the host's", endpoint.name);
-            let fix = lan::advise(cx, client, endpoint, format!("Open {url} instead"));
+            let fix = lan::advise(cx, client, (endpoint.ips().next()?, port).into(), format!("Open {url} instead"));
             return Some(step.clone().note(note).with_fix(fix));
         }
         if let Some(found) = all.iter().find(|found| found.container.target_of(protocol, port).is_some()) {

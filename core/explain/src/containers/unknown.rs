@@ -24,6 +24,10 @@ impl UnknownRuntime {
         format!("On {}, {}", self.host, self.silence.hint())
     }
 
+    pub(crate) fn caveat(&self) -> String {
+        format!("{}. To include them, {}", self.problem(), self.silence.hint())
+    }
+
     /// Returns the error for a source `name` that may be one of the runtime's containers.
     pub(crate) fn error(&self, name: &str) -> Error {
         Error::RuntimeSilent(format!("failed to look up source {name:?} on {}: {}", self.host, self.silence.message()))
@@ -44,6 +48,6 @@ impl UnknownRuntime {
             return step.note(self.problem()).with_fix(self.fix());
         }
         // Many hosts have an unused runtime whose socket is off, so the step's own advice is still the likeliest.
-        step.note(format!("{}. To include them, {}", self.problem(), self.silence.hint()))
+        step.note(self.caveat())
     }
 }

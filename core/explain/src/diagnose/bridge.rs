@@ -88,6 +88,12 @@ pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: MacAddr) -> Option<
 /// Reports a bridge entry that sends `mac` to another port than `port`.
 pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: MacAddr) -> Option<Step> {
     let cx = leg.cx;
+    // Without a record that puts `mac` on another host, it may belong to a local container that is not watched.
+    let mut owners = cx.inventory.with_mac(mac).filter(|it| port.site.space == Space::Overlay(it.network_id.clone()));
+    if port.link.vxlan.is_some() && !owners.any(|owner| owner.host != port.site.host) {
+        return None;
+    }
+
     let bridge = port.master()?;
     let entries = cx.entries(port.site, Action::Fdb(mac))?;
     let entry =

@@ -215,13 +215,13 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     }
 
     let summary = format!("{} has no neighbor entry for {next_hop}", cx.name_of(last.at));
-    let step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, cx.place_of(last.at), summary);
-    Some(match leg.to.endpoint() {
-        Some(_) => {
-            step.defer_to_check("Run `trunkline check` on that host, which may not have learned of the container")
-        }
-        None => known::no_such_container(cx, step, "No container has this address"),
-    })
+    let mut step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, cx.place_of(last.at), summary);
+    if leg.to.endpoint().is_some() {
+        let fix = "Run `trunkline check` on that host, which may not have learned of the container";
+        return Some(step.defer_to_check(fix));
+    }
+    known::state_absence(cx, &format!("the address {next_hop}"), &mut step);
+    Some(known::no_such_container(cx, step, "Check the address"))
 }
 
 /// Reports a destination in an overlay's subnet that no container has, but that the host reaches through a router.

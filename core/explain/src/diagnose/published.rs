@@ -62,11 +62,12 @@ fn only_reserved(leg: &Leg<'_>, host: &Site, asked: SocketAddr) -> Option<Step> 
         is_own && endpoint.runtime() == Some(Runtime::Podman) && tcp.any(|ports| ports.host_ports().contains(&port))
     })?;
 
+    let direct = SocketAddr::new(endpoint.ips().next()?, port);
     let fix = match &cx.url {
         Some(url) => format!("Open {} instead", Url { host: lan::names::host_of(endpoint)?, ..url.clone() }),
-        None => format!("Connect to {} instead", SocketAddr::new(endpoint.ips().next()?, port)),
+        None => format!("Connect to {direct} instead"),
     };
-    let fix = lan::advise(cx, leg.from, endpoint, fix);
+    let fix = lan::advise(cx, leg.from, direct, fix);
     let summary = format!("Podman only reserves port {port} in {}, where nothing answers", cx.name(host));
     let note = format!("{} publishes its ports on its own address, not on the host's", endpoint.name);
     Some(Step::failed(StepKind::Socket, Cause::NotListening, cx.place(host), summary).note(note).with_fix(fix))

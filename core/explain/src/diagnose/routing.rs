@@ -71,13 +71,10 @@ pub(super) fn bypasses_nat(leg: &Leg<'_>) -> Option<Step> {
     let summary = format!("{name} replies through {}, which bypasses the NAT of {published}", taken.at.link.name);
     let direct = SocketAddr::new(own, target.port());
     let route = narrate::route_text(&taken);
-    let mut fix = format!("Connect to {direct}, the address of {name} on the LAN, instead of the published port");
-    if let Some(endpoint) = lan::endpoint_at(cx, leg.from, own) {
-        fix = lan::advise(cx, leg.to, endpoint, fix);
-    }
+    let fix = format!("Connect to {direct}, the address of {name} on the LAN, instead of the published port");
     let step = Step::failed(StepKind::Route, Cause::WrongRoute, cx.place_of(taken.at), summary)
         .note(format!("The request arrived on {}, but the route back is {route}", request.at.link.name));
-    Some(step.with_fix(fix))
+    Some(step.with_fix(lan::advise(cx, leg.to, direct, fix)))
 }
 
 /// Reports a destination on an overlay that the sender is not connected to.

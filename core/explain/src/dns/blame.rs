@@ -36,6 +36,10 @@ impl Lookup<'_> {
             return Resolution::Silent(server, step.with_fix(fix));
         }
 
+        if let Some(step) = self.not_forwarded(server) {
+            return Resolution::Failed(step);
+        }
+
         let symptom = format!("{server} is running, but its result for {} is: {response}", self.name);
         if let Some(resolution) = self.blame_forwarding(server, &symptom) {
             return resolution;

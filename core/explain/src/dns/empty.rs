@@ -3,9 +3,32 @@
 use std::net::IpAddr;
 
 use super::{DOCKER_RESOLVER, Lookup, MAX_SERVERS};
+use crate::context::RequestContext;
 use crate::inventory::Site;
+use crate::observation::Route;
 use crate::query::DnsResponse;
 use crate::{Cause, Family, Step, lan};
+
+/// Returns whether `name` is outside the domains that Trunkline and Docker answer for. No top-level domain starts with a
+/// digit, so such a name is a mistyped address.
+fn is_forwarded(cx: &RequestContext<'_>, name: &str) -> bool {
+    let Some((_, domain)) = name.trim_end_matches('.').rsplit_once('.') else { return false };
+    let is_network = cx.inventory.networks.iter().any(|network| network.name == domain);
+    !is_network && !matches!(domain, "internal" | "local") && !domain.starts_with(char::is_numeric)
+}
+
+/// Returns whether a `name` that selects no container was meant to, given the `failure` of its lookup.
+pub(crate) fn is_mistyped(cx: &RequestContext<'_>, name: &str, failure: &Step) -> bool {
+    // If a runtime is silent, only a response of the DNS server shows that it has no such container.
+    let has_response = matches!(failure.cause, Some(Cause::DnsNameNotFound | Cause::DnsUpstreamFailed));
+    let is_certain = cx.unknown_runtime().is_none_or(|runtime| has_response && !runtime.is_slow());
+
+    let (label, network) = name.split_once('.').unwrap_or((name, ""));
+    let is_container = !model::lookup::Lookup::new(label, None).all(cx.inventory.endpoints()).is_empty();
+    let has_wrong_network = !matches!(network, "" | "internal") && !network.contains('.');
+    let has_form = if is_container { has_wrong_network } else { !is_forwarded(cx, name) };
+    is_certain && has_form && network != "local" && !cx.is_from_lan
+}
 
 impl Lookup<'_> {
     /// Reports that `server` has no address. `exists` is whether its answer was empty instead of NXDOMAIN.
@@ -15,7 +38,7 @@ impl Lookup<'_> {
             || self.is_ours(server)
             || server.is_loopback()
             || self.bridge_servers().contains(&server);
-        let upstream = if is_forwarder && self.is_forwarded() { self.empty_upstream(families) } else { None };
+        let upstream = if is_forwarder && is_forwarded(self.cx, name) { self.empty_upstream(families) } else { None };
         let origin = upstream.unwrap_or(server);
 
         let owner = self.cx.inventory.owner(origin, self.source).filter(|owner| owner.is_container());
@@ -36,7 +59,7 @@ impl Lookup<'_> {
         } else {
             format!("check the spelling, and the records and filters of {origin}")
         };
-        if self.source.is_container() && !self.is_forwarded() {
+        if self.source.is_container() && !is_forwarded(self.cx, name) {
             return self.advise(server, step);
         }
         match lan::names::url_of_namesake(self.cx, name).filter(|_| self.cx.url.is_some()) {
@@ -45,11 +68,23 @@ impl Lookup<'_> {
         }
     }
 
-    /// Returns whether the name is outside the domains that Trunkline and Docker answer for.
-    fn is_forwarded(&self) -> bool {
-        let Some((_, domain)) = self.name.trim_end_matches('.').rsplit_once('.') else { return false };
-        let is_network = self.cx.inventory.networks.iter().any(|network| network.name == domain);
-        !is_network && !matches!(domain, "internal" | "local")
+    /// Reports that `server` forwards nothing, if all of the source's networks are internal.
+    pub(super) fn not_forwarded(&self, server: IpAddr) -> Option<Step> {
+        let cx = self.cx;
+        let networks =
+            Vec::from_iter(self.source.endpoints.iter().filter_map(|it| cx.inventory.network(&it.network_id)));
+        // The records lack the runtime's own bridges, but one that is not internal gives the container a gateway.
+        let has_gateway = matches!(cx.default_route(self.site, false), Some(Route::Via { gateway: Some(_), .. }));
+        let has_bridge = has_gateway && networks.iter().all(|network| network.settings.via.is_empty());
+        if has_bridge || self.config.has_own_forwarders || networks.iter().any(|network| !network.internal) {
+            return None;
+        }
+
+        let source = &self.source.name;
+        let summary = format!("{source} is only on internal networks, so it resolves only their containers' names");
+        let step = self.fail(Cause::DnsNameNotFound, summary);
+        let fix = format!("Check the spelling of the name, or connect {source} to a network that is not internal");
+        Some(if is_forwarded(cx, self.name) { step.with_fix(fix) } else { self.advise(server, step) })
     }
 
     /// Returns the first upstream server that responds, if it has no address either.

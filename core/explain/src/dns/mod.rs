@@ -7,6 +7,7 @@ mod empty;
 use std::net::IpAddr;
 use std::ops::Range;
 
+pub(crate) use empty::is_mistyped;
 use model::dns::{LAN_IPV4, LAN_IPV6};
 use model::view::EndpointView;
 use model::{HostId, Runtime};

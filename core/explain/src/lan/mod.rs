@@ -9,7 +9,7 @@ pub(crate) mod missing;
 pub(crate) mod names;
 pub(crate) mod ports;
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 pub(crate) use missing::former_owner;
@@ -19,8 +19,9 @@ use model::{DriverKind, Family, Subject};
 use crate::context::RequestContext;
 use crate::inventory::PathEnd;
 use crate::observation::Route;
-use crate::path::{Path, Tested};
-use crate::{Cause, Direction, Place, Status, Step, StepKind, containers, step};
+use crate::path::{FIRST_WAIT_MS, Path, Tested};
+use crate::query::Outcome;
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, containers, step};
 
 /// The source's name in reports.
 pub(crate) const DEVICE: &str = "LAN device";
@@ -51,17 +52,20 @@ pub(crate) fn enable_host_access(cx: &RequestContext<'_>, network: &NetworkView)
     cx.set_option(&network.name, "host_access", "true")
 }
 
-/// Completes the `advice` to use the LAN address of `endpoint`, if `client` cannot reach that address yet. Without host
-/// access, neither the endpoint's own host nor the containers whose packets that host forwards can.
-pub(crate) fn advise(cx: &RequestContext<'_>, client: &PathEnd<'_>, endpoint: &EndpointView, advice: String) -> String {
-    let is_on_same_host = client.site.as_ref().is_some_and(|site| site.host == endpoint.host);
+/// Completes the `advice` to use a LAN container's socket `to`, if `client` gets no response from it. Without host
+/// access, the container's own host and the containers whose packets it forwards need a router or a second NIC.
+pub(crate) fn advise(cx: &RequestContext<'_>, client: &PathEnd<'_>, to: SocketAddr, advice: String) -> String {
     let is_on_lan = cx.is_from_lan || client.endpoints.iter().any(|own| !cx.inventory.is_overlay(&own.network_id));
-    match cx.inventory.network(&endpoint.network_id) {
-        Some(network) if is_on_same_host && !is_on_lan && !network.settings.host_access => {
-            format!("{advice}. From {}, that needs host access. {}", client.name, enable_host_access(cx, network))
-        }
-        _ => advice,
+    let flow = cx.flow(Protocol::Tcp, None, to);
+    if let Some(site) = client.site.as_ref().filter(|_| !is_on_lan && !client.is_stand_in)
+        && let Some(endpoint) = endpoints(cx).find(|it| it.host == site.host && it.ips().any(|own| own == to.ip()))
+        && let Some(network) = cx.inventory.network(&endpoint.network_id).filter(|it| !it.settings.host_access)
+        && let Some(Outcome::Silent | Outcome::Error(_)) = cx.probe(site, flow, FIRST_WAIT_MS)
+    {
+        let enable = enable_host_access(cx, network);
+        return format!("{advice}. If {} cannot reach that address, it needs host access. {enable}", client.name);
     }
+    advice
 }
 
 /// Returns whether `address` is that of the simulated client, for which nothing else answers.
@@ -262,7 +266,6 @@ fn stray(cx: &RequestContext<'_>, to: IpAddr, symptom: Step) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Protocol;
     use crate::remedy::{Chain, Packet, Remedy};
 
     #[test]

@@ -4,12 +4,12 @@ mod observe;
 
 use std::net::{IpAddr, SocketAddr};
 
-pub(crate) use observe::to_trace;
+pub(crate) use observe::{FIRST_WAIT_MS, to_trace};
 
 use crate::capture::{Hop, ProbeCapture};
 use crate::context::RequestContext;
 use crate::diagnose::{self, Leg, Loss, asymmetry, firewall_block};
-use crate::inventory::PathEnd;
+use crate::inventory::{PathEnd, Site};
 use crate::loss::{self, Sample};
 use crate::observation::{Class, Route, Space};
 use crate::query::Outcome;
@@ -93,7 +93,7 @@ impl<'a> Path<'a> {
         tested.steps.dedup();
 
         let is_answered = *outcome == Outcome::Completed || capture.hops_of(Class::Reply).next().is_some();
-        let hidden = if is_answered { rewritten(cx, capture, request) } else { None };
+        let hidden = if is_answered { self.unfollowed_nat(leg, outcome) } else { None };
         if !is_answered || (hidden.is_none() && self.is_impostor(capture)) {
             let mut steps = lost(leg);
             if is_answered
@@ -124,6 +124,17 @@ impl<'a> Path<'a> {
         tested.steps.extend(self.delivery(cx, capture, visible));
         tested.verified = self.follow_reply(leg, outcome, &mut tested.steps);
         tested
+    }
+
+    /// Returns a step if a NAT rule has taken an answered request out of sight.
+    fn unfollowed_nat(&self, leg: &Leg<'_>, outcome: &Outcome) -> Option<Step> {
+        // Only such a rule lets something else complete a namespace's connection to its own address.
+        let is_diverted = *outcome == Outcome::Completed && self.is_impostor(leg.capture);
+        let own = leg.origin.filter(|site| is_diverted && Some(*site) == self.destination.site.as_ref());
+        let site = own.or_else(|| forwarding_host(leg.cx, leg.capture, leg.trail))?;
+
+        let summary = "A NAT rule redirects the request or changes its source port, so it is not known what answered";
+        Some(Step::ok(StepKind::Nat, leg.cx.place(site), summary).with_status(Status::Unknown))
     }
 
     /// Returns whether the destination was watched, and did not send the reply.
@@ -328,21 +339,15 @@ fn lost(leg: &Leg<'_>) -> Vec<Step> {
     steps
 }
 
-/// Returns a step if the request's trail ends on a host that must have forwarded it, because it passes a reply back.
-fn rewritten(cx: &RequestContext<'_>, capture: &ProbeCapture, request: &[Hop<'_>]) -> Option<Step> {
+/// Returns the host on which the request's trail ends, if it must have forwarded it, because it passes a reply back.
+fn forwarding_host<'a>(cx: &RequestContext<'_>, capture: &ProbeCapture, request: &[Hop<'a>]) -> Option<&'a Site> {
     let last = request.last().filter(|hop| !hop.seen.outgoing && hop.at.link.kind == "bridge")?;
     let site = last.at.site;
     let replies = capture.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing);
     if site.space != Space::Host || !replies {
         return None;
     }
-    let route = cx.route_to(site, last.seen.destination.ip())?;
-    if route == Route::Local {
-        return None;
-    }
-
-    let summary = "A NAT rule redirects the request or changes its source port, so it is not known what answered";
-    Some(Step::ok(StepKind::Nat, cx.place(site), summary).with_status(Status::Unknown))
+    (cx.route_to(site, last.seen.destination.ip())? != Route::Local).then_some(site)
 }
 
 fn no_free_port(cx: &RequestContext<'_>, capture: &ProbeCapture, source: &PathEnd<'_>) -> Option<Step> {

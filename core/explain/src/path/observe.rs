@@ -7,12 +7,12 @@ use super::Path;
 use crate::capture::{Hop, ProbeCapture};
 use crate::context::RequestContext;
 use crate::inventory::{PathEnd, Site};
-use crate::observation::{Class, Flow, Route, Traced};
+use crate::observation::{Class, Flow, Route, Space, Traced};
 use crate::query::{Action, Answer, Outcome};
 use crate::{containers, lan, trail};
 
 /// How long the first probe waits, in milliseconds. It allows for one retransmitted SYN.
-const FIRST_WAIT_MS: u32 = 1300;
+pub(crate) const FIRST_WAIT_MS: u32 = 1300;
 /// How long later probes wait. A router gives up on ARP and reports that after 3 seconds.
 const WAIT_MS: u32 = 3300;
 /// The most probes for one path. Each further one watches more namespaces, or traces the firewall.
@@ -126,6 +126,13 @@ impl<'a> Path<'a> {
         }
 
         let (_, mac) = last.seen.macs?;
+        let is_for_host = self.destination.site.as_ref().is_some_and(|site| site.space == Space::Host);
+        let translated = Some(destination.ip()).filter(|address| is_for_host && *address != self.to.ip());
+        if let Some(target) = inventory.with_mac(mac).find(|it| it.ips().any(|own| Some(own) == translated)) {
+            self.destination = inventory.pinned_container(target);
+            return Some(self.destination.clone());
+        }
+
         let router = inventory.with_mac(mac).find(|endpoint| self.source.is_on(&endpoint.network_id))?;
         Some(inventory.unpinned_container(router))
     }

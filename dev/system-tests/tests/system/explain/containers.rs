@@ -103,7 +103,10 @@ fn advice_about_an_unknown_name_can_be_followed() {
     node.start_container("--net one", "app");
     node.docker("run -d --net two --name db busybox httpd -f");
 
-    expect(&node, "app database:80", &["Check the spelling", "`docker ps`"]);
+    expect(&node, "app database:80", &["No container has the name database", "Check the spelling", "`docker ps`"]);
+    node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal --subnet 10.8.0.0/24 closed");
+    node.start_container("--net closed", "job");
+    expect(&node, "job database:80", &["No container has the name database", "[dns_name_not_found]"]);
     // Docker refuses to give a container a second interface in one subnet.
     expect(&node, "app db:80", &["Move app from network one to network two"]);
     node.docker("network disconnect one app");

@@ -220,6 +220,24 @@ fn port_that_podman_only_reserves_leads_to_the_address_of_the_container() {
 }
 
 #[test]
+fn host_access_is_not_suggested_to_a_client_that_reaches_the_container() {
+    let lan = DualStackLan::new();
+    lan.router.wire("iot", &lan.host, "eth1").unwrap();
+    lan.router.add_address("iot", "192.168.20.1/24").unwrap();
+    let server = Server::start(&lan, false);
+    server.podman("network create -d trunkline-macvlan -o parent=eth1 --subnet 192.168.20.0/24 iot");
+    server.serve("camera", "--network iot:ip=192.168.20.9 -p 8081:8123");
+    server.serve("films", "--network lan:ip=192.168.1.230 -p 8080:8123");
+    server.await_output("explain host 192.168.20.9:8081", "Reachable");
+
+    // The host reaches the first through the router, and another device needs no host access for the second.
+    for (path, address) in [("host host:8081", "192.168.20.9:8081"), ("192.168.1.20 host:8080", "192.168.1.230:8080")] {
+        let explained = server.output(&format!("explain {path}"));
+        assert!(explained.contains(address) && !explained.contains("host access"), "{explained}");
+    }
+}
+
+#[test]
 fn name_is_unreachable_on_a_network_without_dns() {
     let lan = DualStackLan::new();
     let server = Server::start(&lan, false);
