@@ -11,8 +11,8 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// has returned, and never part of a transaction.
     fn get(&self, key: &str) -> Result<Option<Entry>, Error>;
 
-    /// Returns all entries under `prefix` in bytewise key order, and a revision from which [`watch`](Store::watch) can
-    /// resume. An empty prefix matches every key.
+    /// Returns all entries under `prefix` in bytewise key order, and the revision of the whole store, which only a
+    /// restore lowers. A [`watch`](Store::watch) can resume from it. An empty prefix matches every key.
     fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error>;
 
     /// Submits a transaction without blocking. Transactions from one thread are applied in submission order, even if

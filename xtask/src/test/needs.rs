@@ -109,6 +109,7 @@ const USERS: &[(Need, &[&str])] = &[
         Need::Consul,
         &[
             "capture::remote::capture_works_with_consul_",
+            "chaos::consul_",
             "consul",
             "demo::overlay_",
             "docker_overlay::article::",
@@ -116,8 +117,8 @@ const USERS: &[(Need, &[&str])] = &[
             "idle_cost::idle_hosts_read_little_from_consul",
             "overlay_document::consul_",
             "platforms::nomad::",
-            "store_disasters::consul_",
             "store_login::consul_",
+            "store_scenarios::consul::",
         ],
     ),
     (

@@ -29,6 +29,8 @@ const LONG: &str = "(test(/^(bystander::extended::|explain::demo::every_|multica
     | test(/^docs::(real_programs::|popular::|expose::recipes_)/))";
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
+const CONSUL_CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::consul_/))";
+const SLOW_STORE_SCENARIOS: &str = "(package(trunkline-system-tests) & test(/^store_scenarios::.*::slow_/))";
 
 const ARTIFACTS_ENV: &str = "TRUNKLINE_ARTIFACTS";
 
@@ -236,7 +238,8 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
     queues[0].push(Suite::in_steady_vm("kernel details", KERNELS[0], DEBIAN_KERNEL));
 
     let in_vm = if matches!(vm_tests, VmTests::OnHost) { "none()" } else { FULL_KERNEL };
-    let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {LONG} | {ARTIFACTS}");
+    let extended = [POWER_LOSS, KERNEL_REBOOT, UPGRADE, PLATFORMS, LONG, ARTIFACTS, CONSUL_CHAOS, SLOW_STORE_SCENARIOS]
+        .join(" | ");
     let on_host = format!("not ({in_vm} | {DEBIAN_KERNEL} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
@@ -278,11 +281,12 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
     let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let ledger = Suite::new(&format!("ledger seed {seed}"), Kind::Host("extended"), LEDGER_SIMULATION);
     queues.push(vec![ledger.with_env("PROPTEST_RNG_SEED", seed).with_env("PROPTEST_CASES", 100_000)]);
-    let chaos = |seed: u8| {
-        let suite = Suite::new(&format!("chaos seed {seed}"), Kind::Host("extended"), CHAOS);
+    let chaos = |(seed, filter): (u8, &str)| {
+        let suite = Suite::new(&format!("chaos seed {seed}"), Kind::Host("extended"), filter);
         suite.with_env("TRUNKLINE_CHAOS_SEED", seed).with_env("TRUNKLINE_CHAOS_SECONDS", 240)
     };
-    queues.push([2, 3, 4].map(chaos).into());
+    queues.push([(2, CHAOS), (3, CHAOS), (4, CHAOS), (5, CONSUL_CHAOS)].map(chaos).into());
+    queues.push(vec![Suite::new("store scenarios", Kind::Host("extended"), SLOW_STORE_SCENARIOS)]);
     let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
     queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
     queues.push(vec![Suite::new("long tests", Kind::Host("extended"), LONG)]);

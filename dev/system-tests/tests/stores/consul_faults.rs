@@ -51,7 +51,7 @@ fn tls_requires_valid_certificates() {
     let other = TestCa::new().unwrap();
     let site = ServerLocation::loopback().unwrap();
     let certificate = ca.sign("server", &[site.address()]).unwrap();
-    let tls = ConsulOptions { tls: Some((certificate, ca.path())), verify_clients: true, token: None };
+    let tls = ConsulOptions { tls: Some((certificate, ca.path())), verify_clients: true, ..ConsulOptions::default() };
     let server = ConsulServer::start_with(site, tls).unwrap();
     let client = ca.sign("client", &[]).unwrap();
     let right = Options { ca: Some(ca.path()), cert: Some(client.cert), key: Some(client.key), ..options() };

@@ -74,6 +74,7 @@ mod several_addresses;
 mod stats;
 mod store_disasters;
 mod store_login;
+mod store_scenarios;
 mod upgrade;
 mod user_namespace;
 mod users;

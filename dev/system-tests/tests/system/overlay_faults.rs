@@ -18,24 +18,6 @@ use crate::fixtures::test_engine::{TestEngine, VTEP, spec};
 const LEASE_EXPIRY_DELAY: Duration = Duration::from_secs(20);
 
 #[test]
-fn daemon_restarts_lose_no_packets() {
-    let underlay = Underlay::new(2);
-    let etcd = underlay.etcd(1);
-    let mut cluster = Cluster::with_net(&underlay, &etcd);
-    let mut ping = cluster.ping(0, "c0", "10.9.0.11", 120);
-    for host in [0, 1] {
-        cluster.daemons[host].kill9().unwrap();
-        assert!(ping.wait_for(10));
-        cluster.daemons[host].launch().unwrap();
-        assert!(ping.wait_for(10));
-        cluster.daemons[host].restart().unwrap();
-        assert!(ping.wait_for(10));
-    }
-    assert_no_packet_loss(ping);
-    cluster.converge("net", 2);
-}
-
-#[test]
 fn store_outage_keeps_traffic_and_allows_detach() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);

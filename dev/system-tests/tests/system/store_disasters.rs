@@ -1,32 +1,14 @@
 //! Tests that running containers keep their addresses when a real store is restored, replaced, full or leaderless.
 
-use testkit::{ConsulOptions, ConsulServer, EtcdOptions, EtcdServer, Sandbox, StoreServer, until};
+use testkit::{EtcdOptions, EtcdServer, Sandbox, StoreServer, until};
 
 use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
-use crate::fixtures::host::unwrapped;
+use crate::store_scenarios::recover_from;
+use crate::store_scenarios::servers::Backend;
 
 fn state(cluster: &Cluster<'_>, host: usize) -> String {
     cluster.json(host, "status")["store_state"]["state"].as_str().unwrap().to_owned()
-}
-
-/// Makes `disaster` lose a container and a network of h1, whose daemon returns only after h0 has noticed the loss.
-fn recover_from(mut cluster: Cluster<'_>, disaster: impl FnOnce()) {
-    cluster.ok(1, "run -d --net net --ip 10.9.0.2 --name later sleep 3600");
-    cluster.ok(1, "network create -d overlay --subnet 10.10.0.0/24 newer");
-    cluster.ok(0, "run -d --net net --ip 10.9.0.3 --name local sleep 3600");
-    cluster.converge("net", 4);
-    let ping = cluster.ping(0, "c0", "10.9.0.2", 600);
-    cluster.daemons[1].kill9().unwrap();
-    disaster();
-    until!(unwrapped(&cluster.ok(0, "status")).contains("waiting for the records of h1"));
-    cluster.assert_fails(0, "network create -d overlay other", &["[store_recovering]"]);
-    cluster.daemons[1].launch().unwrap();
-    cluster.converge("net", 4);
-    cluster.assert_fails(0, "run -d --net net --ip 10.9.0.2 sleep 3600", &["[address_in_use]"]);
-    cluster.ok(0, "network inspect newer");
-    assert!(cluster.ok(1, "status --verbose").contains("(epoch 2)"));
-    assert_no_packet_loss(ping);
 }
 
 /// Debian 12's etcd has no `--bump-revision`, so this test raises the revision with writes before the hosts connect.
@@ -57,15 +39,6 @@ fn wiped_etcd_is_detected() {
     let mut etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
     recover_from(cluster, || etcd.members[0].wipe().unwrap());
-}
-
-#[test]
-fn consul_restore_is_detected() {
-    let underlay = Underlay::new(2);
-    let consul = ConsulServer::start_with(underlay.site(0), ConsulOptions::default()).unwrap();
-    let cluster = Cluster::with_net_on(&underlay, &consul.url());
-    let snapshot = consul.snapshot().unwrap();
-    recover_from(cluster, || consul.restore(&snapshot).unwrap());
 }
 
 /// The hosts list both servers, and firewall rules decide which one each host reaches.
@@ -123,11 +96,8 @@ fn attach_survives_leader_election() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(3);
     let cluster = Cluster::with_net(&underlay, &etcd);
-    let is_leader = |member: &&EtcdServer<'_>| {
-        member.ctl(&["endpoint", "status"]).unwrap().split(", ").nth(4).is_some_and(|leader| leader == "true")
-    };
     // A paused leader accepts requests and never responds, so the outcome of a commit is unknown.
-    let leader = etcd.members.iter().find(is_leader).unwrap();
+    let leader = etcd.members.iter().find(|member| member.is_leader()).unwrap();
     let sandbox = Sandbox::new().unwrap();
     leader.pause().unwrap();
     cluster.ok(0, &format!("network connect --ip 10.9.0.77 net {}", sandbox.path().display()));

@@ -245,7 +245,7 @@ fn consul_rejection_of_a_certificate_is_a_refusal() {
     let underlay = Underlay::new(1);
     let ca = TestCa::new().unwrap();
     let server = ca.sign("server", &[underlay.site(0).address()]).unwrap();
-    let options = ConsulOptions { tls: Some((server, ca.path())), verify_clients: true, token: None };
+    let options = ConsulOptions { tls: Some((server, ca.path())), verify_clients: true, ..ConsulOptions::default() };
     let consul = ConsulServer::start_with(underlay.site(0), options).unwrap();
     assert_certificates_are_refused(&underlay.hosts[0], &format!("consuls://{}", consul.address()), &ca);
 }

@@ -22,6 +22,8 @@ pub struct ConsulOptions {
     pub verify_clients: bool,
     /// The management token, a UUID. Enables ACLs that deny requests without a token.
     pub token: Option<String>,
+    /// Whether to keep Consul's default timing, with which an election takes up to 20 seconds instead of one or two.
+    pub default_timing: bool,
 }
 
 /// A Consul server, standalone or in a cluster. It is killed on drop or when this process exits.
@@ -59,9 +61,10 @@ impl<'h> ConsulServer<'h> {
             format!(r#""bind_addr": "{address}", "advertise_addr": "{address}", "client_addr": "{address}""#),
             format!(r#""data_dir": "{}""#, self.server.directory().join("data").display()),
             r#""retry_interval": "1s", "disable_update_check": true, "log_level": "warn""#.to_owned(),
-            // The recommended production setting, which makes elections take one or two seconds.
-            r#""performance": {"raft_multiplier": 1}"#.to_owned(),
         ];
+        if !self.options.default_timing {
+            lines.push(r#""performance": {"raft_multiplier": 1}"#.to_owned());
+        }
         let mut https = "-1".to_owned();
         if let Some((certificate, ca)) = &self.options.tls {
             https = HTTPS.to_string();
@@ -98,6 +101,12 @@ impl<'h> ConsulServer<'h> {
             command.env("CONSUL_HTTP_TOKEN", token);
         }
         self.server.run(command)
+    }
+
+    /// Returns the index that Consul reports for the keys under `prefix`.
+    pub fn index(&self, prefix: &str) -> Option<u64> {
+        let response = self.server.get(HTTP, &format!("/v1/kv/{prefix}?keys")).ok()?;
+        response.lines().find_map(|line| line.strip_prefix("X-Consul-Index: ")?.parse().ok())
     }
 
     /// Saves a snapshot of the server's data and returns its path.

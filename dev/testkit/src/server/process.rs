@@ -98,7 +98,7 @@ impl<'h> Server<'h> {
     }
 
     /// Sends an HTTP GET request and returns the response, including its headers.
-    fn get(&self, port: u16, path: &str) -> io::Result<String> {
+    pub(super) fn get(&self, port: u16, path: &str) -> io::Result<String> {
         let address = self.site.socket(port);
         let request = || get(address, path);
         match self.site.host {

@@ -196,7 +196,9 @@ fn next_epoch(
     // Record only what this host saw in the earlier store itself. A copy does not show how far the original has come.
     let mut replaced = Vec::new();
     if let Some(known) = known {
-        let revision = if has_monotonic_revision(cx) { cx.registry.lock().sync.revision } else { 0 };
+        // On Consul, older daemons read a lower revision from the same store, and would mistake it for a backup.
+        let is_comparable = cx.store.capabilities().every_change;
+        let revision = if is_comparable { cx.registry.lock().sync.revision } else { 0 };
         replaced.extend(known.epoch.replaced.iter().copied().chain([Progress { revision, ..known.progress }]));
     }
     replaced.drain(..replaced.len().saturating_sub(MAX_REPLACED));
@@ -216,11 +218,6 @@ fn random_id() -> Result<u64, store::Error> {
         .map_err(|error| store::Error::Invalid { object: "epoch".into(), reason: error.to_string() })
 }
 
-/// Returns whether only a restore lowers the revision of a listing. Consul also does so when it drops tombstones.
-fn has_monotonic_revision(cx: &Context) -> bool {
-    cx.store.capabilities().every_change
-}
-
 /// Returns whether `listed` is from the verified epoch and may be applied. If not, the epoch must be verified again.
 ///
 /// The epoch's keys cover only allocations, so this also checks the store's revision.
@@ -237,12 +234,8 @@ pub(in crate::cluster) fn accept_listing(
     }
 
     let has_rolled_back = listed.revision < cx.registry.lock().sync.revision;
-    if reading.stored.is_wiped || has_rolled_back && has_monotonic_revision(cx) {
+    if reading.stored.is_wiped || has_rolled_back {
         start_epoch(cx, cluster, Some(&known), &reading, false)?;
-        return Ok(false);
-    }
-    if has_rolled_back {
-        cluster.epoch.update(cluster.epoch.id(), |known| known.synced = false);
         return Ok(false);
     }
 

@@ -8,8 +8,9 @@ use crate::cluster::records::ClusterRecords;
 use crate::context::events::EventKind;
 use crate::error::outage::{Cause, Outage};
 
-/// How long after the start of an outage an attach keeps waiting. With default settings, etcd and Consul need 1 to 10
-/// seconds to replace a leader, and the store client spends up to 5 of them on its own retries.
+/// How long after the start of an outage an attach keeps waiting. This covers an election in etcd, and in Consul with
+/// `raft_multiplier = 1`. With its default timing, Consul needs 12 to 21 seconds, so attaches fail meanwhile. A longer
+/// wait would delay them in every real outage.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval between checks for the end of an outage.
 const WAIT_INTERVAL: Duration = Duration::from_millis(25);

@@ -410,9 +410,16 @@ fn list_at_startup(cx: &Context, managers: &Managers, cluster: &ClusterRecords) 
         return Ok(());
     }
 
-    let listed = listing::list_watched(cluster, |_, _| Ok(()))?;
-    if verify::accept_listing(cx, cluster, &listed)? {
+    // A network that was removed and created again is postponed until the first listing has removed its predecessor.
+    for _ in 0..2 {
+        let listed = listing::list_watched(cluster, |_, _| Ok(()))?;
+        if !verify::accept_listing(cx, cluster, &listed)? {
+            break;
+        }
         apply_listing(cx, managers, cluster, listed, None)?;
+        if cx.registry.lock().sync.postponed_networks.is_empty() {
+            break;
+        }
     }
     Ok(())
 }

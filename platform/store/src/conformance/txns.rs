@@ -1,6 +1,6 @@
 //! Conformance cases for transactions and reads.
 
-use super::{keys, value};
+use super::{deleted, keys, up_to, value};
 use crate::{Condition, Entry, Error, MAX_BYTES, MAX_KEY, MAX_OPERATIONS, Store, Txn};
 
 /// Builds a transaction that writes `count` keys under `prefix`.
@@ -106,11 +106,25 @@ pub(super) fn one_revision(store: &dyn Store) {
     assert!(entries.iter().all(|entry| entry.revision == revision));
 }
 
+pub(super) fn deletion_revision(store: &dyn Store) {
+    let mut last = store.commit(put_many("k/", MAX_OPERATIONS)).unwrap().revision;
+    let everything = (0..MAX_OPERATIONS).fold(Txn::new(), |txn, i| txn.delete(format!("k/{i}")));
+
+    for txn in [Txn::new().delete("k/0"), Txn::new().delete("k/1"), Txn::new().exists("k/3").delete("k/2"), everything]
+    {
+        let revision = store.commit(txn).unwrap().revision;
+        assert!(revision > last, "{revision} after {last}");
+        assert_eq!(store.list("k/").unwrap().1, revision);
+        last = revision;
+    }
+}
+
 pub(super) fn no_change(store: &dyn Store) {
-    let revision = store.commit(Txn::new().put("a", "")).unwrap().revision;
-    store.commit(Txn::new().delete("never")).unwrap();
     store.commit(Txn::new()).unwrap();
-    store.commit(Txn::new().exists("a")).unwrap();
+    let revision = store.commit(Txn::new().put("a", "")).unwrap().revision;
+    for txn in [Txn::new().delete("never"), Txn::new(), Txn::new().exists("a")] {
+        assert!(store.commit(txn).unwrap().revision >= revision);
+    }
     assert_eq!(store.get("a").unwrap().map(|entry| entry.revision), Some(revision));
     assert_eq!(keys(store, ""), ["a"]);
 }
@@ -134,6 +148,20 @@ pub(super) fn list(store: &dyn Store) {
     let (entries, revision) = store.list("n").unwrap();
     assert!(entries.iter().all(|entry| entry.value == entry.key.as_bytes() && entry.revision <= revision));
     assert!(revision > empty_revision);
+}
+
+/// Checks that a list's revision does not depend on when its own keys last changed, and that a watch can start there.
+pub(super) fn list_revision(store: &dyn Store) {
+    store.commit(Txn::new().put("quiet/a", "").put("emptied/a", "")).unwrap();
+    store.commit(Txn::new().delete("emptied/a")).unwrap();
+    let latest = store.commit(Txn::new().put("busy/a", "")).unwrap().revision;
+    for prefix in ["", "busy/", "emptied/", "quiet/", "unused/"] {
+        assert_eq!(store.list(prefix).unwrap().1, latest, "{prefix}");
+    }
+
+    let mut watch = store.watch("quiet/", Some(latest)).unwrap();
+    let revision = store.commit(Txn::new().delete("quiet/a")).unwrap().revision;
+    assert_eq!(up_to(&mut watch, revision), [deleted("quiet/a", revision)]);
 }
 
 pub(super) fn invalid(store: &dyn Store) {

@@ -1,5 +1,7 @@
 //! An HTTP/1.1 client for one Consul server, with one connection per request in progress.
 
+use std::time::Duration;
+
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -9,6 +11,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::Semaphore;
+use tokio::time;
 
 use crate::Endpoint;
 use crate::remote::net::{Driver, Tls};
@@ -19,12 +22,16 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// Limit on concurrent requests, excluding watches. Consul allows 200 connections per client.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 const MAX_IDLE_CONNECTIONS: usize = 16;
+/// Time after which Consul ends a blocking query. It adds up to 1/16 of this as jitter.
+pub(super) const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(30);
 
 /// A connection pool for one Consul server.
 pub(crate) struct Server {
     endpoint: Endpoint,
     tls: Tls,
     token: Mutex<Option<HeaderValue>>,
+    /// Time limit for connecting, and for a response that is due.
+    timeout: Duration,
     idle: Mutex<Vec<Connection>>,
     permits: Semaphore,
 }
@@ -52,10 +59,10 @@ impl Response {
 }
 
 impl Server {
-    pub(super) fn new(endpoint: &Endpoint, tls: &Tls, token: Option<HeaderValue>) -> Server {
+    pub(super) fn new(endpoint: &Endpoint, tls: &Tls, token: Option<HeaderValue>, timeout: Duration) -> Server {
         let idle = Mutex::default();
         let permits = Semaphore::new(MAX_CONCURRENT_REQUESTS);
-        Server { endpoint: endpoint.clone(), tls: tls.clone(), token: Mutex::new(token), idle, permits }
+        Server { endpoint: endpoint.clone(), tls: tls.clone(), token: Mutex::new(token), timeout, idle, permits }
     }
 
     /// Sets the ACL token sent with all subsequent requests.
@@ -68,7 +75,7 @@ impl Server {
         self.send(Method::GET, path, Vec::new()).await
     }
 
-    /// Sends a blocking query. These can take minutes, so they do not count toward the concurrency limit.
+    /// Sends a blocking query. These are usually pending, so they do not count toward the concurrency limit.
     pub(super) async fn wait(&self, path: &str) -> Result<Response, RequestError> {
         self.send(Method::GET, path, Vec::new()).await
     }
@@ -78,7 +85,18 @@ impl Server {
         self.send(Method::PUT, path, body).await
     }
 
+    /// Sends a request with a deadline. A watch has no other, and the probe says nothing about a watch's connection.
     async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Response, RequestError> {
+        let limit = BLOCKING_QUERY_WAIT * 17 / 16 + self.timeout;
+        let Ok(outcome) = time::timeout(limit, self.exchange(method, path, body)).await else {
+            // Whatever silenced this connection has probably silenced the idle ones too.
+            self.idle.lock().clear();
+            return Err(RequestError::Lost(format!("no response within {limit:.0?}")));
+        };
+        outcome
+    }
+
+    async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Response, RequestError> {
         let mut request = Request::builder().method(method).uri(path).header(HOST, self.endpoint.to_string());
         let token = self.token.lock().clone();
         if let Some(token) = token {
@@ -118,8 +136,10 @@ impl Server {
     }
 
     async fn connect(&self) -> Result<Connection, RequestError> {
-        let stream = self.tls.connect(&self.endpoint).await?;
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let Ok(stream) = time::timeout(self.timeout, self.tls.connect(&self.endpoint)).await else {
+            return Err(RequestError::Retryable(format!("connect: no response within {:?}", self.timeout)));
+        };
+        let handshake = http1::handshake(TokioIo::new(stream?)).await;
         let (sender, connection) = handshake.map_err(|error| RequestError::Retryable(net::chain(&error)))?;
         Ok(Connection { sender, driver: Driver::spawn(connection) })
     }

@@ -31,6 +31,7 @@ pub(crate) struct Consul {
     prefix: Prefix,
     tls: Tls,
     token: Option<Credential>,
+    timeout: Duration,
     revisions: RevisionTracker,
     lists: ListCache,
 }
@@ -47,7 +48,8 @@ pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store
     let token = options.token.clone().map(|token| Credential::new(token, options.secret_file.clone()));
     let prefix = Prefix::new(&options.prefix)?;
     let tls = Tls::new(servers.tls, options, b"http/1.1")?;
-    let protocol = Consul { prefix, tls, token, revisions: RevisionTracker::new(), lists: ListCache::default() };
+    let revisions = RevisionTracker::new();
+    let protocol = Consul { prefix, tls, token, timeout: options.timeout, revisions, lists: ListCache::default() };
     let remote = Remote::start(protocol, servers, options)?;
     Ok(Arc::new(remote))
 }
@@ -134,7 +136,7 @@ impl Protocol for Consul {
         Capabilities { every_change: false, several_prefixes: false, min_ttl: Duration::from_secs(10) };
 
     async fn connect(&self, endpoint: &Endpoint) -> Result<Server, RequestError> {
-        let server = Server::new(endpoint, &self.tls, self.token());
+        let server = Server::new(endpoint, &self.tls, self.token(), self.timeout);
         if let Err(error) = self.quorum_read(&server).await {
             return Err(self.tls.explain_disconnect(endpoint, error).await);
         }
@@ -159,7 +161,11 @@ impl Protocol for Consul {
     }
 
     async fn list(&self, server: &Server, prefix: &str) -> Result<(Vec<Entry>, u64), RequestError> {
-        let (pairs, index) = self.list_consistent(server, prefix).await?;
+        // A list's own index is that of the last change under its prefix, and falls when Consul drops a tombstone. The
+        // index of the whole store falls only in a restore. Read it first, so that the list has every change up to it.
+        let store_index = self.quorum_read(server).await?;
+        let (pairs, prefix_index) = self.list_consistent(server, prefix).await?;
+        let index = store_index.max(prefix_index);
         self.revisions.reached(index);
         self.lists.insert(prefix, index, &self.key_revisions(&pairs));
 

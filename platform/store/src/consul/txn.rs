@@ -109,9 +109,12 @@ pub(super) fn encode(txn: &Txn, prefix: &Prefix, fence: &str) -> Encoded {
         }
     }
 
-    // Consul returns a revision only for keys that were set, so set a dummy key if there are no puts.
+    // Consul returns a revision only for keys that were set, so set a dummy key if there are no puts. Delete it
+    // first, because a key that is set to the value that it already has keeps its old revision.
     if !txn.changes.iter().any(|change| matches!(change, Change::Put { .. })) {
-        operations.put(&format!("{INTERNAL_MARKER}revision"), &[], None);
+        let dummy = format!("{INTERNAL_MARKER}revision");
+        operations.delete(&dummy);
+        operations.put(&dummy, &[], None);
     }
 
     Encoded { body: Value::Array(operations.encoded).to_string().into_bytes(), purposes: operations.purposes }

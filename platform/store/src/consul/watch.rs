@@ -13,8 +13,6 @@ use super::{Consul, http, request_error};
 use crate::remote::{RequestError, Sender};
 use crate::{Batch, Error, Event, EventKind};
 
-/// Timeout of a blocking query. Consul adds up to 1/16 of this as jitter.
-const BLOCKING_QUERY_TIMEOUT: &str = "60s";
 /// Number of recent list results that are cached so that a watch can resume from them.
 const MAX_CACHED_LISTS: usize = 32;
 /// Maximum age of a revision from which a watch may start. Consul drops tombstones after 15 minutes and then reports a
@@ -157,7 +155,8 @@ impl Consul {
     async fn await_change(&self, server: &Server, cursor: &WatchCursor) -> Result<(), RequestError> {
         let prefix = http::escape(&self.prefix.full(&cursor.prefix));
         let index = cursor.index.max(1);
-        let query = format!("/v1/kv/{prefix}?keys&separator=/&index={index}&wait={BLOCKING_QUERY_TIMEOUT}");
+        let wait = http::BLOCKING_QUERY_WAIT.as_secs();
+        let query = format!("/v1/kv/{prefix}?keys&separator=/&index={index}&wait={wait}s");
 
         loop {
             let response = server.wait(&query).await?;
@@ -195,16 +194,16 @@ impl Consul {
         }
         events.sort_by(|a, b| (a.revision, &a.key).cmp(&(b.revision, &b.key)));
 
+        // Revisions must increase even if Consul's index fell because it dropped tombstones.
+        let revision = index.max(cursor.revision + 1);
         let mut removed: Vec<&String> =
             cursor.key_revisions.keys().filter(|key| !key_revisions.contains_key(*key)).collect();
         removed.sort();
         for key in removed {
-            events.push(Event { key: key.clone(), kind: EventKind::Delete, revision: index });
+            events.push(Event { key: key.clone(), kind: EventKind::Delete, revision });
         }
 
         if !events.is_empty() {
-            // Batch revisions must increase even if Consul's index fell because it dropped tombstones.
-            let revision = index.max(cursor.revision + 1);
             // Queue the batch before advancing the cursor, because a failover may cancel this await.
             sender.push(Batch { revision, events }).await;
             cursor.revision = revision;

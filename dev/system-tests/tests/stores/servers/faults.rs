@@ -98,7 +98,9 @@ pub(crate) fn watch_detects_restore_from_snapshot<'h, S: StoreServer<'h>>(
             if observed >= last_revision && current < last_revision),
         "{error}"
     );
-    assert_eq!(store.list("new/").unwrap().0, []);
+    let (entries, revision) = store.list("new/").unwrap();
+    assert_eq!(entries, []);
+    assert!(revision < last_revision, "a list at {revision} hides the restore");
     let mut mirror = Mirror::start(&*store, true);
     store.commit(Txn::new().put("after", "")).unwrap();
     mirror.catch_up(&*store);

@@ -1,4 +1,4 @@
-//! Attaches and detaches containers at random on a managed cluster, under overlapping faults.
+//! Attaches and detaches containers at random on a managed cluster and on Consul, under overlapping faults.
 //!
 //! `TRUNKLINE_CHAOS_SEED` selects the faults and operations, and `TRUNKLINE_CHAOS_SECONDS` sets how long they last.
 
@@ -16,7 +16,7 @@ use fastrand::Rng;
 use faults::Fault;
 use model::request::EndpointSpec;
 use observer::Observer;
-use testkit::{TestDaemon, until};
+use testkit::{ConsulServer, StoreServer, TestDaemon, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed;
@@ -111,14 +111,40 @@ fn disturb(daemons: &mut [TestDaemon<'_>], mut schedule: Schedule) {
     }
 }
 
+/// Kills or freezes one of Consul's `servers` at a time until the run ends. The pauses leave time for an election.
+fn disturb_servers(servers: &mut [ConsulServer<'_>], mut schedule: Schedule) {
+    loop {
+        sleep(schedule.duration(&[5_000, 10_000, 25_000]));
+        if !schedule.is_running() {
+            return;
+        }
+        let duration = schedule.duration(&FAULT_MILLIS);
+        let server = &mut servers[schedule.index(servers.len())];
+        if schedule.rng.bool() {
+            println!("{}: killed for {duration:.1?}", server.address());
+            server.kill9().unwrap();
+            sleep(duration);
+            server.launch().unwrap();
+        } else {
+            println!("{}: frozen for {duration:.1?}", server.address());
+            server.pause().unwrap();
+            sleep(duration);
+            server.resume().unwrap();
+        }
+    }
+}
+
 /// Runs the containers and the faults concurrently. Returns the number of acknowledged attaches.
-fn run(cluster: &mut Cluster<'_>, containers: &mut [Container]) -> usize {
+fn run(cluster: &mut Cluster<'_>, servers: &mut [ConsulServer<'_>], containers: &mut [Container]) -> usize {
     let seed = setting("TRUNKLINE_CHAOS_SEED", 1);
     let end = Instant::now() + Duration::from_secs(setting("TRUNKLINE_CHAOS_SECONDS", 30));
     println!("seed {seed}");
     let schedule = |thread: u64| Schedule { rng: Rng::with_seed(seed << 8 | thread), end };
     scope(|scope| {
-        // Both groups contain voters, so overlapping faults can cost the store its quorum.
+        if !servers.is_empty() {
+            scope.spawn(|| disturb_servers(servers, schedule(0)));
+        }
+        // In a managed cluster, both groups contain voters, so overlapping faults can cost the store its quorum.
         let (first, second) = cluster.daemons.split_at_mut(2);
         scope.spawn(|| disturb(first, schedule(1)));
         scope.spawn(|| disturb(second, schedule(2)));
@@ -170,6 +196,18 @@ fn cluster_never_duplicates_loses_or_leaks_an_address() {
     let underlay = Underlay::new(HOSTS);
     let mut cluster = managed::form(&underlay);
     assert_eq!(cluster.daemons.iter().filter_map(managed::etcd_pid).count(), 3);
+    assert_survives_faults(&mut cluster, &mut []);
+}
+
+#[test]
+fn consul_cluster_never_duplicates_loses_or_leaks_an_address() {
+    let underlay = Underlay::new(HOSTS);
+    let mut consul = underlay.consul(3);
+    let mut cluster = Cluster::start_on(&underlay, &consul.url(), &testkit::program().unwrap());
+    assert_survives_faults(&mut cluster, &mut consul.members);
+}
+
+fn assert_survives_faults(cluster: &mut Cluster<'_>, servers: &mut [ConsulServer<'_>]) {
     let mut containers = Vec::new();
     for (network, prefix, flags) in NETWORKS {
         cluster.ok(0, &format!("network create {flags} --subnet {prefix}.0/28 {network}"));
@@ -180,12 +218,12 @@ fn cluster_never_duplicates_loses_or_leaks_an_address() {
     }
     let observer = Observer::start(&containers);
 
-    let attaches = run(&mut cluster, &mut containers);
+    let attaches = run(cluster, servers, &mut containers);
     println!("{attaches} acknowledged attaches");
     assert!(attaches > 0, "the faults prevented every attach, so the run proved nothing");
 
     for host in 0..HOSTS {
-        await_healthy(&cluster, host);
+        await_healthy(cluster, host);
     }
     for container in containers.iter_mut().filter(|container| container.address.is_none()) {
         // Some attaches must fail, because the pools are too small.
@@ -197,5 +235,5 @@ fn cluster_never_duplicates_loses_or_leaks_an_address() {
 
     containers.iter_mut().for_each(Container::detach);
     until!(containers.iter().all(|container| container.links().is_empty()));
-    assert_pools_are_free(&cluster);
+    assert_pools_are_free(cluster);
 }
