@@ -5,6 +5,7 @@
 //! held back while an earlier server can still answer, because only that server may know a private name.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,9 +44,9 @@ impl Plan {
         Self { targets, trusted, timeout: host.timeout, max_wait }
     }
 
-    /// Makes all queries take the path through `relay`.
-    pub(crate) fn through(mut self, relay: &Arc<Relay>) -> Self {
-        for target in &mut self.targets {
+    /// Makes the queries take the path through `relay`, except those for the `direct` servers.
+    pub(crate) fn through(mut self, relay: &Arc<Relay>, direct: &[SocketAddr]) -> Self {
+        for target in self.targets.iter_mut().filter(|target| !direct.contains(&target.address)) {
             target.relay = Some(Arc::clone(relay));
         }
         self

@@ -102,7 +102,8 @@ pub(crate) fn respond(
 /// Selects the `--dns` servers of the Podman container that sent a query, if it has any, and returns their state.
 ///
 /// They are asked from inside the container, because the host may have no route to them, and because a filter such as
-/// Pi-hole has rules for each client.
+/// Pi-hole has rules for each client. The host's own servers are the exception, because the container may have no route
+/// to those, as to one on the host's VPN.
 pub(crate) fn chosen_plan(
     service: &Service,
     query: &Query,
@@ -118,7 +119,9 @@ pub(crate) fn chosen_plan(
 
     let plan = service.plan_with(&chosen, query, listener, from);
     Some(match container {
-        Some(container) => (plan.through(&container.relay), Arc::clone(&container.health)),
+        Some(container) => {
+            (plan.through(&container.relay, &service.host_servers(query)), Arc::clone(&container.health))
+        }
         None => (plan, Arc::default()),
     })
 }

@@ -226,6 +226,11 @@ impl Service {
         Plan::new(targets, trusted, &HostResolver::read())
     }
 
+    /// Returns the upstream servers for `query` that do not depend on the client.
+    pub(crate) fn host_servers(&self, query: &Query) -> Vec<SocketAddr> {
+        self.upstream.servers(query.name().unwrap_or_default(), &HostResolver::read(), &[]).concat()
+    }
+
     fn target(&self, table: &Table, address: SocketAddr, tcp: bool) -> Target {
         let relay = table
             .with_address(address.ip())

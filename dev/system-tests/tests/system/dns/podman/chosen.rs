@@ -55,6 +55,22 @@ fn dropped_servers_get_the_queries() {
 }
 
 #[test]
+fn chosen_server_that_only_the_host_reaches_still_answers() {
+    let (_switch, host, _router, _upstream) = lan();
+    host.add_address("lo", "10.99.0.53/32").unwrap();
+    let _on_vpn = Upstream::start(&host, "10.99.0.53", 2, Behavior::Normal);
+    let fixture = start_as_root(&host);
+    host.run("sh", ["-ec", "echo nameserver 10.99.0.53 >/etc/resolv.conf"]).unwrap();
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+
+    fixture.run("app", "--network lan --dns 10.99.0.53");
+    // Until the daemon has read the flag, the usual servers would answer anyway.
+    fixture.run("later", "--network lan --dns 192.168.1.1");
+    until_eq("the answer of the later container", &"203.0.113.1", || fixture.dig("later", TRUNKLINE, WWW));
+    assert_eq!(fixture.dig("app", TRUNKLINE, WWW), "203.0.113.2");
+}
+
+#[test]
 fn dropped_servers_replace_those_of_a_lease() {
     let (switch, host, _router, _upstream) = lan();
     let dhcp = Host::joined("dhcp", &switch, "192.168.1.4/24").unwrap();
