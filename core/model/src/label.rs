@@ -44,14 +44,11 @@ impl Labels {
     /// Validates the labels that a user specified for an endpoint.
     ///
     /// # Errors
-    /// Fails if a label fails [`Self::check`] or looks secret, or if the labels exceed [`Self::MAX_BYTES`].
+    /// Fails if a label fails [`Self::check`], or if the labels exceed [`Self::MAX_BYTES`].
     pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, Error> {
         let labels: BTreeMap<String, String> = pairs.into_iter().collect();
         for (key, value) in labels.iter().filter(|(key, _)| *key != Self::UNKNOWN) {
             Self::check(key, value)?;
-            if Self::looks_secret(key, value) {
-                return Err(secret_error(key));
-            }
         }
         labels.try_into()
     }
@@ -133,7 +130,8 @@ impl Labels {
 
         let letters = key.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "");
         if SECRET_WORDS.iter().any(|word| letters.contains(word)) {
-            return Err(secret_error(key));
+            let expected = "the key suggests a secret, so its value is never recorded; hint: use another key";
+            return Err(Error::Syntax { what: "label", text: key.into(), expected });
         }
         Ok(())
     }
@@ -146,15 +144,19 @@ impl Labels {
         value.len() >= min_bytes && SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
     }
 
+    /// Replaces the values that look secret with [`Self::OMITTED`], unless their key `is_selected` by a policy.
+    pub fn omit_secrets(&mut self, is_selected: impl Fn(&str) -> bool) {
+        for (key, value) in &mut self.0 {
+            if Self::check(key, value).is_ok() && Self::looks_secret(key, value) && !is_selected(key) {
+                Self::OMITTED.clone_into(value);
+            }
+        }
+    }
+
     /// Returns whether there are no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-}
-
-fn secret_error(key: &str) -> Error {
-    let expected = "the key suggests a secret, so its value is not recorded; hint: use another key";
-    Error::Syntax { what: "label", text: key.into(), expected }
 }
 
 fn is_word(text: &str) -> bool {
@@ -235,7 +237,9 @@ mod tests {
             let given = map(&[(key, value)]);
             let labels = Labels::default().with_container_labels(&given, |_| false).unwrap();
             assert_eq!(labels.get(key).map(String::as_str), recorded, "{key}");
-            assert_eq!(Labels::new(given).is_ok(), recorded == Some(value), "{key}");
+            let mut explicit = Labels::new(given).unwrap_or_default();
+            explicit.omit_secrets(|_| false);
+            assert_eq!(explicit.get(key).is_some_and(|kept| kept == value), recorded == Some(value), "{key}");
             assert_eq!(Labels::try_from((*labels).clone()).unwrap(), labels);
         }
     }

@@ -1,6 +1,7 @@
 //! Tests how policies are stored: atomic changes, and recovery from lost or invalid records.
 
-use model::{EndpointId, ErrorCode, Labels};
+use model::request::EndpointSpec;
+use model::{EndpointId, EndpointOptions, ErrorCode, Labels};
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
 use serde_json::Value;
 use store::{Store, Txn};
@@ -214,7 +215,7 @@ fn label_that_looks_secret_is_recorded_only_if_a_policy_selects_by_it() {
     let start = |name: &str, labels: &[(&str, &str)]| {
         let id = host.attach("lan", name).unwrap().id;
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        host.engine().describe_container(&id, Some(&labels), false).unwrap();
+        host.engine().describe_container(&id, Some(&labels), false, None).unwrap();
         id
     };
     let view = |id: &EndpointId| host.engine().endpoints().into_iter().find(|endpoint| endpoint.id == *id).unwrap();
@@ -226,6 +227,11 @@ fn label_that_looks_secret_is_recorded_only_if_a_policy_selects_by_it() {
     let late = start("late", &[("tenant.key", LONG), ("tsdproxy.authkey", LONG)]);
     let other = start("other", &[("tenant.key", &LONG.replace('0', "1"))]);
     assert_eq!(Vec::from_iter(view(&late).labels.values()), [LONG, Labels::OMITTED]);
+
+    // The labels in an endpoint's own options follow the same rule.
+    let options = EndpointOptions::parse([("label.tenant.key", LONG), ("label.widget.key", LONG)], &[]).unwrap();
+    let explicit = host.attach_as("lan", "explicit", EndpointSpec { options, ..EndpointSpec::default() }).unwrap();
+    assert_eq!(Vec::from_iter(explicit.labels.values()), [LONG, Labels::OMITTED]);
 
     host.engine().policies().sync(0).unwrap();
     let selecting = |id| view(id).policy.map(|policy| policy.policies.len());

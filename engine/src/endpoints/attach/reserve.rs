@@ -42,6 +42,8 @@ pub(super) fn reserve(
     mut request: EndpointRequest,
     Attempt { priority, shortage }: Attempt<'_>,
 ) -> Result<Reservation, Error> {
+    request.options.labels.omit_secrets(|key| managers.policy.needs_secret(cx, key));
+
     let random = system::entropy()?;
     let mut registry = cx.registry.lock();
     let network = registry.network(network.as_str())?.clone();
