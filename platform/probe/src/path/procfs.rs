@@ -184,6 +184,18 @@ pub(crate) fn is_in(pid: u32, inode: u64) -> bool {
     rustix::fs::stat(format!("/proc/{pid}/ns/net")).is_ok_and(|stat| stat.st_ino == inode)
 }
 
+/// Returns the one of `pids` that has started first. IDs wrap around, so that need not be the lowest.
+pub(crate) fn oldest(pids: impl Iterator<Item = u32>) -> Option<u32> {
+    let (_, pid) = pids.filter_map(|pid| Some((start_time(pid)?, pid))).min()?;
+    Some(pid)
+}
+
+/// Reads field 22 of proc_pid_stat(5). The fields from 3 on follow the name, which can contain any character.
+fn start_time(pid: u32) -> Option<u64> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    String::from_utf8_lossy(&stat).rsplit_once(')')?.1.split_whitespace().nth(22 - 3)?.parse().ok()
+}
+
 /// Lists the ports that `docker-proxy` serves in the namespace with this inode, each with the container's address.
 pub(crate) fn docker_proxies(protocol: Protocol, inode: u64) -> Vec<(u16, SocketAddr)> {
     processes()
@@ -218,6 +230,19 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
+
+    #[test]
+    fn oldest_process_is_found_in_any_order() {
+        let own = std::process::id();
+        // Start times count in ticks of 10 ms.
+        std::thread::sleep(std::time::Duration::from_millis(30));
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let found = oldest([u32::MAX, child.id(), own].into_iter());
+        let is_later = start_time(child.id()) > start_time(own);
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!((found, is_later), (Some(own), true));
+    }
 
     #[test]
     fn listeners_exclude_connections() {

@@ -34,8 +34,9 @@ const RESOLVED_STUB: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53));
 pub(crate) fn config(namespace: &Namespace, name: &str) -> ResolverConfig {
     let is_host = namespace.path().is_none();
     let inode = namespace.inode();
-    // A container's files are visible through any of its processes.
-    let process = if is_host { None } else { procfs::processes().find(|pid| procfs::is_in(*pid, inode)) };
+    // A later process, such as the `nft` of a trace, may have entered only the network, and sees the host's files.
+    let inside = procfs::processes().filter(|pid| procfs::is_in(*pid, inode));
+    let process = if is_host { None } else { procfs::oldest(inside) };
 
     let resolv_conf = read_etc(namespace, process, "resolv.conf").unwrap_or_default();
     let hosts = read_etc(namespace, process, "hosts").unwrap_or_default();
