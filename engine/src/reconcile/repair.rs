@@ -2,7 +2,7 @@
 
 use kernel::{LinkRef, Netns};
 use ledger::Keep;
-use model::{Endpoint, EndpointId, FindingCode, Network, Problem, ProvisionedLink, Subject};
+use model::{Endpoint, EndpointId, FindingCode, Network, NetworkId, Problem, ProvisionedLink, Subject};
 use plan::{LinkPlan, ObservedLink};
 
 use crate::context::Context;
@@ -186,6 +186,23 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         cx.postponed_repairs.lock().insert(endpoint.id.clone());
         return;
     };
+    reconcile_locked_endpoint(cx, managers, network, endpoint);
+}
+
+/// Reconciles the endpoints of a network, and waits for those that are locked instead of postponing their repair.
+pub(super) fn reconcile_endpoints_when_free(cx: &Context, managers: &Managers, network: &NetworkId) {
+    let endpoints = cx.registry.lock().ready_endpoints(network);
+    for Endpoint { id, .. } in &endpoints {
+        let _guard = cx.locks.endpoint(id);
+        let found = cx.registry.lock().committed_endpoint(id);
+        if let Some((network, endpoint)) = &found {
+            reconcile_locked_endpoint(cx, managers, network, endpoint);
+        }
+    }
+}
+
+/// Does the work of [`reconcile_endpoint`]. The caller holds the endpoint's lock.
+fn reconcile_locked_endpoint(cx: &Context, managers: &Managers, network: &Network, endpoint: &Endpoint) {
     // A repair must not undo the container's own sysctls, so it cannot go on without them.
     if let Err(error) = sysctls::follow(cx, managers, &endpoint.id) {
         update_endpoint_health(cx, endpoint, Some(findings::repair_failed(error)));
