@@ -45,8 +45,8 @@ impl Identity {
         if let Some(chain_path) = &flags.tls_cert
             && let Some(key_path) = &flags.tls_key
         {
-            let chain = fs::read(chain_path).map_err(Error::file("read", chain_path))?;
-            let key = fs::read(key_path).map_err(Error::file("read", key_path))?;
+            let chain = read_pem_file("--tls-cert", chain_path)?;
+            let key = read_pem_file("--tls-key", key_path)?;
             let files = format!("certificate {} and key {}", chain_path.display(), key_path.display());
             return Self::from_pem(&chain, &key).map(Some).map_err(|reason| tls_error(format!("{files}: {reason}")));
         }
@@ -102,6 +102,14 @@ impl Identity {
         let config = builder.with_no_client_auth().with_single_cert(chain, key)?;
         Ok(Self { config: Arc::new(config), fingerprint: fingerprint.join(":") })
     }
+}
+
+/// Reads the file that `flag` names. Errors quote the path, so it must not be a key that was pasted in its place.
+fn read_pem_file(flag: &str, path: &Path) -> Result<Vec<u8>, Error> {
+    if path.to_string_lossy().contains("-----BEGIN") {
+        return Err(tls_error(format!("{flag} expects the path of a file, not its contents")));
+    }
+    fs::read(path).map_err(Error::file("read", path))
 }
 
 /// Returns where to keep the certificate. With a new one at each start, users would learn to accept the browser's
@@ -161,5 +169,15 @@ mod tests {
         let error = Identity::for_flags(&flags.unwrap(), &[]).unwrap_err().to_string();
         assert!(error.contains(&path), "{error}");
         assert!(!error.replace(&path, "").contains(|c: char| c.is_ascii_digit()), "{error}");
+    }
+
+    #[test]
+    fn error_never_quotes_a_key_that_was_given_in_place_of_its_path() {
+        let pem = self_signed(Vec::new()).unwrap();
+        let arguments = ["web".to_owned(), format!("--tls-cert={pem}"), format!("--tls-key={pem}")];
+        let flags = Flags::from_arg_matches(&Flags::augment_args(Command::new("web")).get_matches_from(arguments));
+
+        let error = Identity::for_flags(&flags.unwrap(), &[]).unwrap_err().to_string();
+        assert!(error.contains("--tls-cert") && !error.contains("BEGIN"), "{error}");
     }
 }
