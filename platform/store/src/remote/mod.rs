@@ -13,6 +13,7 @@ mod pool;
 mod queue;
 pub(crate) mod refusal;
 mod revision;
+mod tcp;
 
 use std::fmt;
 use std::future::Future;

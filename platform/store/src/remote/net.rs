@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::RequestError;
+use super::{RequestError, tcp};
 use crate::{Endpoint, Error, Options};
 
 /// System CA bundle paths: first for Debian, Alpine and Arch, then for Red Hat.
@@ -163,7 +163,7 @@ impl Tls {
 
     /// Connects to `endpoint`. Errors state whether the TCP connection or the TLS handshake failed.
     pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<Stream, RequestError> {
-        let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port))
+        let stream = tcp::connect(&endpoint.host, endpoint.port)
             .await
             .map_err(|error| RequestError::Retryable(format!("connect: {}", io_message(&error))))?;
         // Disable Nagle's algorithm, because requests are small and latency-sensitive.
