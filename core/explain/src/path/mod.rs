@@ -131,7 +131,12 @@ impl<'a> Path<'a> {
         // Only such a rule lets something else complete a namespace's connection to its own address.
         let is_diverted = *outcome == Outcome::Completed && self.is_impostor(leg.capture);
         let own = leg.origin.filter(|site| is_diverted && Some(*site) == self.destination.site.as_ref());
-        let site = own.or_else(|| forwarding_host(leg.cx, leg.capture, leg.trail))?;
+        // A request for the destination's own address can be redirected on purpose, as to a sidecar proxy.
+        let mut interfaces = self.destination.site.iter().flat_map(|site| leg.capture.interfaces_in(site));
+        let is_redirected = is_diverted && interfaces.any(|at| at.has(self.to.ip()));
+        let translated = leg.trail.iter().find(|hop| is_redirected && hop.seen.destination.ip() != self.to.ip());
+        let site = own.or(translated.map(|hop| hop.at.site));
+        let site = site.or_else(|| forwarding_host(leg.cx, leg.capture, leg.trail))?;
 
         let summary = "A NAT rule redirects the request or changes its source port, so it is not known what answered";
         Some(Step::ok(StepKind::Nat, leg.cx.place(site), summary).with_status(Status::Unknown))

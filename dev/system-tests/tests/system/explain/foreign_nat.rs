@@ -54,3 +54,14 @@ fn working_port_is_not_blamed() {
         assert!(!report.to_string().contains("bridge fdb"), "{report:#}");
     });
 }
+
+#[test]
+fn redirect_to_a_sidecar_is_not_blamed() {
+    Lab::run(Runtime::Run, &["ov1", "ov2"], |lab| {
+        lab.sh("ov1", "iptables -t nat -A OUTPUT -p tcp --dport 9004 -j REDIRECT --to-ports 80");
+        testkit::until!(flows(lab, "ov1 ov2:9004"));
+        let report = lab.explain("h1", "ov1 ov2:9004");
+        assert!(report["verdict"] == "reachable" && blames_nothing(&report), "{report:#}");
+        assert!(report["summary"].as_str().unwrap().contains("it is not known what answered"), "{report:#}");
+    });
+}
