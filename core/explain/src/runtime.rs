@@ -88,6 +88,9 @@ pub struct Container {
     pub addresses: Vec<IpAddr>,
     /// The runtime's networks that it is connected to.
     pub networks: Vec<String>,
+    /// Whether all of these are internal. It is set only for a Docker container that is selected by its ID.
+    #[serde(default)]
+    pub is_internal: bool,
     /// The network that it was created with. The runtime remembers this even after a disconnect.
     pub mode: NetworkMode,
     /// The ports that it or its image exposes.

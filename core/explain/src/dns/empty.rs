@@ -7,7 +7,7 @@ use crate::context::RequestContext;
 use crate::inventory::Site;
 use crate::observation::Route;
 use crate::query::DnsResponse;
-use crate::{Cause, Family, Step, lan};
+use crate::{Cause, Family, Step, containers, lan};
 
 /// Returns whether `name` is outside the domains that Trunkline and Docker answer for. No top-level domain starts with a
 /// digit, so such a name is a mistyped address.
@@ -75,8 +75,12 @@ impl Lookup<'_> {
             Vec::from_iter(self.source.endpoints.iter().filter_map(|it| cx.inventory.network(&it.network_id)));
         // The records lack the runtime's own bridges, but one that is not internal gives the container a gateway.
         let has_gateway = matches!(cx.default_route(self.site, false), Some(Route::Via { gateway: Some(_), .. }));
-        let has_bridge = has_gateway && networks.iter().all(|network| network.settings.via.is_empty());
-        if has_bridge || self.config.has_own_forwarders || networks.iter().any(|network| !network.internal) {
+        // In Docker 20.10, an internal one does too.
+        let is_internal = || containers::details(cx, self.source).is_some_and(|found| found.container.is_internal);
+        let has_bridge = has_gateway && networks.iter().all(|it| it.settings.via.is_empty()) && !is_internal();
+        let is_routed = |(own, _): &(IpAddr, bool)| cx.route_to(self.site, *own) != Some(Route::Missing);
+        let has_forwarder = self.config.has_own_forwarders && self.config.forwarders.iter().any(is_routed);
+        if has_bridge || has_forwarder || networks.iter().any(|network| !network.internal) {
             return None;
         }
 

@@ -105,8 +105,13 @@ fn advice_about_an_unknown_name_can_be_followed() {
 
     expect(&node, "app database:80", &["No container has the name database", "Check the spelling", "`docker ps`"]);
     node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal --subnet 10.8.0.0/24 closed");
-    node.start_container("--net closed", "job");
-    expect(&node, "job database:80", &["No container has the name database", "[dns_name_not_found]"]);
+    node.docker("network create --internal backend");
+    for (flags, name) in
+        [("--net closed", "job"), ("--net backend", "task"), ("--net closed --dns 192.168.1.1", "cron")]
+    {
+        node.start_container(flags, name);
+        expect(&node, &format!("{name} database:80"), &["No container has the name database", "[dns_name_not_found]"]);
+    }
     // Docker refuses to give a container a second interface in one subnet.
     expect(&node, "app db:80", &["Move app from network one to network two"]);
     node.docker("network disconnect one app");

@@ -24,7 +24,10 @@ pub(crate) type Described = (Container, Option<PathBuf>);
 pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::Result<Vec<Described>> {
     let client = Client::new(socket.to_owned());
     if let Selector::Id(_, id) = selector {
-        return Ok(vec![described(&client, runtime, &inspect(&client, id)?)]);
+        let (mut container, path) = described(&client, runtime, &inspect(&client, id)?);
+        // Podman would inspect all containers to list its networks.
+        container.is_internal = runtime == Runtime::Docker && are_internal(&client, &container.networks);
+        return Ok(vec![(container, path)]);
     }
 
     let all = true;
@@ -57,6 +60,12 @@ pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::
         }
     }
     Ok(found)
+}
+
+/// Returns whether `names` has a network, and all of them are internal.
+fn are_internal(client: &Client, names: &[String]) -> bool {
+    let networks = client.networks().unwrap_or_default();
+    !names.is_empty() && names.iter().all(|name| networks.iter().any(|it| it.name == *name && it.internal))
 }
 
 /// Returns whether the runtime accepted a request, but did not respond.
@@ -163,6 +172,7 @@ fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
         space: None,
         addresses: Vec::new(),
         networks: networks.keys().cloned().collect(),
+        is_internal: false,
         mode: network_mode(runtime, &details.host_config.network_mode),
         exposed: details.config.exposed_ports.keys().filter_map(|port| parse_port(port)).collect(),
         published: details.current_ports(),
