@@ -58,12 +58,14 @@ impl Topology {
         let mut networks = merge_networks(sources, &reports);
         let mut endpoints = merge_endpoints(sources, &reports);
         endpoints.retain(|endpoint| networks.contains_key(&endpoint.network));
-        let own_report = reports.iter().find(|(host, _)| host.this).map(|(_, report)| *report);
-        let services = own_report.map(|report| report.services.as_slice()).unwrap_or_default();
         for endpoint in &mut endpoints {
-            let service = services.iter().find(|service| service.endpoint.as_ref() == Some(&endpoint.id));
-            let served = service.and_then(|service| service.served_urls.clone());
-            endpoint.urls = served.unwrap_or_else(|| urls::of(endpoint, &networks[&endpoint.network]));
+            endpoint.urls = urls::of(endpoint, &networks[&endpoint.network]);
+            // A host can only rule out some of these URLs, so it cannot add a link of its own.
+            if let Some((_, report)) = reports.iter().find(|(host, _)| host.id == endpoint.host)
+                && let Some(served) = report.served_urls.get(&endpoint.id)
+            {
+                endpoint.urls.retain(|url| served.contains(url));
+            }
         }
 
         let users: BTreeSet<_> = endpoints.iter().map(|endpoint| (&endpoint.network, &endpoint.host)).collect();
@@ -97,8 +99,8 @@ impl Topology {
             topology.add_findings(&host.id, &findings);
             topology.add_findings(&host.id, &report.warnings);
         }
-        if let Some(report) = own_report {
-            topology.services = service::with_findings(services, &report.findings);
+        if let Some((_, report)) = reports.iter().find(|(host, _)| host.this) {
+            topology.services = service::with_findings(&report.services, &report.findings);
         }
         topology
     }

@@ -39,5 +39,5 @@ pub use assemble::{Reply, Sources};
 pub use events::MAX_EVENTS;
 pub use map::{Attachment, Endpoint, Finding, Host, HostEvent, Interface, Network, Store, Topology};
 pub use report::{Inventory, Report};
-pub use service::{Audience, OpenPorts, Service, ServiceState};
+pub use service::{Audience, OpenPorts, Service, ServiceState, served_urls};
 pub use subnet::{Purpose, Range, Reserved, Subnet};

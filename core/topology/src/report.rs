@@ -1,7 +1,9 @@
 //! The parts of the topology that one host knows.
 
-use model::HostId;
+use std::collections::BTreeMap;
+
 use model::view::{self, EndpointView, Event, NetworkView};
+use model::{EndpointId, HostId};
 use serde::{Deserialize, Serialize};
 
 use crate::map::{Attachment, Endpoint, Interface, Network};
@@ -16,6 +18,8 @@ pub struct Report {
     pub inventory: Inventory,
     /// The services of a standalone host.
     pub services: Vec<Service>,
+    /// The URLs that lead to a listener, for each of its endpoints whose listeners are known.
+    pub served_urls: BTreeMap<EndpointId, Vec<String>>,
     /// The host's interfaces.
     pub interfaces: Vec<Interface>,
     /// The problems that the host detects.

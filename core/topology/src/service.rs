@@ -9,7 +9,6 @@ use model::web::PORT_LABEL;
 use model::{EndpointId, PortProtocol, PublishedPorts, Subject, mdns};
 use serde::{Deserialize, Serialize};
 
-use crate::map::Endpoint;
 use crate::{report, urls};
 
 /// A container on a LAN, whether or not it is running.
@@ -26,9 +25,6 @@ pub struct Service {
     pub lan_name: Option<String>,
     /// The URL of its web port, or else of a usual web port that it publishes or listens on.
     pub url: Option<String>,
-    /// The URLs of its mappings that have a listener, if that is known. They become those of its endpoint in the map.
-    #[serde(skip)]
-    pub served_urls: Option<Vec<String>>,
     /// The address that it has, or that is kept for it.
     pub address: Option<IpAddr>,
     /// The ports that are open on its own addresses.
@@ -97,17 +93,14 @@ impl Service {
 
     /// Describes a container that has no endpoint.
     pub fn detached(name: String, state: ServiceState) -> Self {
-        let open = Vec::new();
-        Self { name, endpoint: None, state, lan_name: None, url: None, served_urls: None, address: None, open }
+        Self { name, endpoint: None, state, lan_name: None, url: None, address: None, open: Vec::new() }
     }
 
     /// Describes an endpoint of the LAN `network`. `listeners` are its container's listening TCP sockets.
     pub fn attached(network: &NetworkView, view: &EndpointView, listeners: &[SocketAddr]) -> Self {
         let endpoint = report::endpoint(view);
-        let reachable = listeners.iter().filter(|listener| is_reachable(view, listener));
-        let ports: BTreeSet<u16> = reachable.map(SocketAddr::port).collect();
-        let served_urls = served_urls(view, &endpoint, &ports);
-        let mapped = served_urls.clone().unwrap_or_else(|| urls::mapped(&endpoint, |_| true));
+        let ports = reachable_ports(view, listeners);
+        let mapped = served_urls(view, listeners).unwrap_or_else(|| urls::mapped(&endpoint, |_| true));
         let url =
             mapped.into_iter().next().or_else(|| ports.iter().find_map(|port| urls::of_listener(&endpoint, *port)));
 
@@ -124,7 +117,6 @@ impl Service {
             state,
             lan_name: view.mdns_names.first().cloned(),
             url,
-            served_urls,
             address: view.ips().next(),
             open: open_ports(view),
         }
@@ -145,18 +137,24 @@ pub(crate) fn with_findings(services: &[Service], findings: &[Finding]) -> Vec<S
     services
 }
 
-/// Returns the URLs of the mappings that lead to one of the `listening` ports, or `None` if the container has none yet.
+/// Returns the URLs of the mappings that lead to one of the `listeners`, or `None` if the container has none yet.
 ///
 /// A web port stays if the user has named it, or if no other mapping is better. `check` then says what is wrong.
-fn served_urls(view: &EndpointView, endpoint: &Endpoint, listening: &BTreeSet<u16>) -> Option<Vec<String>> {
+pub fn served_urls(view: &EndpointView, listeners: &[SocketAddr]) -> Option<Vec<String>> {
+    let listening = reachable_ports(view, listeners);
     if listening.is_empty() {
         return None;
     }
 
-    let has_others = !urls::mapped(endpoint, |port| listening.contains(&port)).is_empty();
+    let endpoint = report::endpoint(view);
+    let has_others = !urls::mapped(&endpoint, |port| listening.contains(&port)).is_empty();
     let is_named = view.has_web_port_option || view.labels.contains_key(PORT_LABEL);
-    let kept = view.web_port.filter(|_| is_named || !has_others).map(|web| web.port);
-    Some(urls::mapped(endpoint, |port| listening.contains(&port) || kept == Some(port)))
+    let kept = if is_named || !has_others { view.web_port.map(|web| web.port) } else { None };
+    Some(urls::mapped(&endpoint, |port| listening.contains(&port) || kept == Some(port)))
+}
+
+fn reachable_ports(view: &EndpointView, listeners: &[SocketAddr]) -> BTreeSet<u16> {
+    listeners.iter().filter(|listener| is_reachable(view, listener)).map(SocketAddr::port).collect()
 }
 
 fn is_reachable(view: &EndpointView, listener: &SocketAddr) -> bool {

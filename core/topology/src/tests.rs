@@ -283,6 +283,19 @@ fn only_web_ports_on_a_lan_have_urls() {
 }
 
 #[test]
+fn host_can_only_rule_out_urls_of_its_own_endpoints() {
+    let nas = Endpoint {
+        mdns_names: vec!["nas.local".into()],
+        published: vec!["3000:3000".parse().unwrap(), "5000:5000".parse().unwrap()],
+        ..endpoint(1, "nas", 1)
+    };
+    let served = vec!["http://nas.local:5000".to_owned(), "javascript:alert(1)".to_owned()];
+    let other = Report { served_urls: [(nas.id.clone(), vec![])].into(), ..report(network("eth0", 1), vec![]) };
+    let own = Report { served_urls: [(nas.id.clone(), served)].into(), ..report(network("eth0", 1), vec![nas]) };
+    assert_eq!(of_reports(&[other, own]).endpoints[0].urls, ["http://nas.local:5000"]);
+}
+
+#[test]
 fn url_has_the_address_if_the_name_could_lead_elsewhere() {
     for name in ["example.com", "example.com/.local", "a@b.local", "example.com#.local", "\u{1b}[2J.local", ".local"] {
         assert_eq!(urls(network("eth0", 1), name, "80:8096"), ["http://10.0.0.5"], "{name:?}");

@@ -1,7 +1,7 @@
 //! `GET /v1/topology` on a cluster, while hosts and the store fail.
 
 use serde_json::{Value, json};
-use testkit::{StoreServer, TestDaemon, until};
+use testkit::{StoreServer, TestDaemon, until, until_eq};
 
 use super::{bearer, request};
 use crate::fixtures::cluster::{Cluster, Underlay};
@@ -106,4 +106,21 @@ fn silent_host_keeps_its_containers_while_the_store_is_slow_or_down() {
     etcd.members[0].resume().unwrap();
     until!(cluster.cli(1, "rm -f db").success());
     until!(names(&poll(&["-H", &token])) == json!(["c0", "c1"]) && names(&poll(&[])) == json!(["c0", "c1"]));
+}
+
+#[test]
+fn every_host_prints_only_the_urls_that_have_a_listener() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::with_net(&underlay, &etcd);
+    cluster.ok(1, "network create --subnet 10.1.0.0/24 -o parent=eth0 lan");
+    let ports = "-p 3000:3000 -p 5000:5000 -p 8096:8096";
+    cluster.ok(1, &format!("run -d --name nas --net lan --ip 10.1.0.9 {ports} busybox httpd -f -p 5000"));
+
+    for host in [0, 1] {
+        until_eq("the URLs", &vec!["http://10.1.0.9:5000".to_owned()], || {
+            let status = cluster.ok(host, "status --all");
+            Vec::from_iter(status.split_whitespace().filter(|word| word.starts_with("http://10.1.")).map(String::from))
+        });
+    }
 }

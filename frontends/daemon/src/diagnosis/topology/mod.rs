@@ -78,7 +78,9 @@ fn redacted(app: &App) -> Topology {
     }
 
     let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
-    let report = Report { inventory: stored.clone(), services, ..Report::of_findings(findings) };
+    // These only rule out URLs that the redacted endpoints have.
+    let served_urls = services::served_urls(app, &app.engine.local_view().networks());
+    let report = Report { inventory: stored.clone(), services, served_urls, ..Report::of_findings(findings) };
     let replies = hosts.iter().map(|host| (host, if host.this { Reply::Report(&report) } else { Reply::NotQueried }));
 
     let topology = Topology::assemble(&Sources {

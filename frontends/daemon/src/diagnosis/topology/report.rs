@@ -70,11 +70,12 @@ fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
     let mut inventory = Inventory::new(&this.id, &networks);
     services::mark_stopped(app, &mut inventory);
     let services = services::list(app, &networks);
+    let served_urls = services::served_urls(app, &networks);
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));
     let events = recent.map(|event| Event::clone(event)).collect();
     let interfaces = interfaces::list(app, this.vtep);
-    let report = Report { inventory, services, interfaces, events, ..Report::of_findings(findings) };
+    let report = Report { inventory, services, served_urls, interfaces, events, ..Report::of_findings(findings) };
 
     // The host's ID keeps two hosts with identical reports from having the same digest.
     let encoded = serde_json::to_vec(&(&this.id, &report)).unwrap_or_default();

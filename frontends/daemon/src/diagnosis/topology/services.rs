@@ -1,4 +1,4 @@
-//! Lists the services of a standalone host.
+//! Lists the services of a standalone host, and finds the URLs that have a listener on any host.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use expose::view::{ExposeReport, ExposeState};
 use kernel::Namespace;
 use model::view::{KeptFor, NetworkView};
-use model::{DriverKind, FindingCode};
+use model::{DriverKind, EndpointId, FindingCode};
 use topology::{Inventory, Service, ServiceState};
 
 use super::report;
@@ -23,10 +23,8 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     if app.is_clustered() {
         return Vec::new();
     }
-    let lans: Vec<&NetworkView> =
-        networks.iter().filter(|it| it.driver != DriverKind::Overlay && !it.internal).collect();
-    let version = report::event_count(&app.engine);
-    let listeners = app.topology.listeners.get(version, || (read_listeners(&lans), LISTENERS_LIFETIME));
+    let lans = lans(networks);
+    let listeners = cached_listeners(app, &lans);
 
     let mut services = Vec::new();
     let exposed = app.exposer.as_ref().and_then(|exposer| exposer.followed());
@@ -50,12 +48,35 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     mark_url_warnings(app, exposed.as_ref(), &mut services);
 
     if !services.is_empty() {
+        let version = report::event_count(&app.engine);
         let states = app.topology.states.get(version, || (read_states(app, &services), STATES_LIFETIME));
         for service in &mut services {
             service.state = states.get(&service.name).copied().unwrap_or(service.state);
         }
     }
     services
+}
+
+/// Returns the URLs that lead to a listener, also in a cluster. `networks` must have only this host's endpoints.
+pub(super) fn served_urls(app: &App, networks: &[NetworkView]) -> BTreeMap<EndpointId, Vec<String>> {
+    let lans = lans(networks);
+    let listeners = cached_listeners(app, &lans);
+
+    let mut served = BTreeMap::new();
+    for endpoint in lans.iter().flat_map(|network| &network.endpoints) {
+        if let Some(urls) = listeners.get(&endpoint.id).and_then(|own| topology::served_urls(endpoint, own)) {
+            served.insert(endpoint.id.clone(), urls);
+        }
+    }
+    served
+}
+
+fn cached_listeners(app: &App, lans: &[&NetworkView]) -> Listeners {
+    app.topology.listeners.get(report::event_count(&app.engine), || (read_listeners(lans), LISTENERS_LIFETIME))
+}
+
+fn lans(networks: &[NetworkView]) -> Vec<&NetworkView> {
+    networks.iter().filter(|it| it.driver != DriverKind::Overlay && !it.internal).collect()
 }
 
 /// Marks the running services whose URL `check` warns about.
