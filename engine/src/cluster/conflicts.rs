@@ -29,7 +29,9 @@ pub(super) fn check(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
 
     let values: BTreeMap<&str, &[u8]> = theirs.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
     for (key, name) in reserved_only_in(ours, theirs) {
-        if let Some(address) = schema::parse_claim(&key).filter(|_| values.contains_key(&key[..])) {
+        if values.contains_key(&key[..])
+            && let Some(address) = schema::parse_claim(&key)
+        {
             conflicts.push(format!("{name} reserves address {address}, which is in use in the cluster"));
         }
     }

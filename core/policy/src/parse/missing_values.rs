@@ -12,7 +12,7 @@ pub(super) fn check(object: &Node) -> Result<(), ParseError> {
 
     let Some(spec) = object.child("spec") else { return Ok(()) };
     let is_ours = object.child("apiVersion").is_some_and(|version| version.text("") == Ok(super::TRUNKLINE));
-    if let Some(metadata) = object.child("metadata").filter(|_| is_ours) {
+    if is_ours && let Some(metadata) = object.child("metadata") {
         require_value(metadata, "namespace", "omit it to match all namespaces")?;
     }
     // Without these types, only a rule makes a policy isolate egress.
