@@ -3,8 +3,6 @@
 use crate::parse::yaml::{Node, ParseError};
 
 /// Checks a valid policy or a list of those.
-///
-/// The selector of the containers to isolate may lack its value, as it does in common Kubernetes files.
 pub(super) fn check(object: &Node) -> Result<(), ParseError> {
     for item in object.child("items").map(Node::items).unwrap_or_default() {
         check(item)?;
@@ -15,11 +13,29 @@ pub(super) fn check(object: &Node) -> Result<(), ParseError> {
     if is_ours && let Some(metadata) = object.child("metadata") {
         require_value(metadata, "namespace", "omit it to match all namespaces")?;
     }
+    // Common Kubernetes files leave their own selector empty. Without rules, that only isolates more containers.
+    let rules = Vec::from_iter(["ingress", "egress"].into_iter().filter_map(|field| spec.child(field)));
+    if is_ours && rules.iter().any(|list| !list.items().is_empty()) {
+        check_own_selector(spec)?;
+    }
     // Without these types, only a rule makes a policy isolate egress.
     if spec.child("policyTypes").is_none_or(|types| types.items().is_empty()) {
         require_value(spec, "egress", "add `policyTypes: [Ingress, Egress]` to deny all egress, or omit it")?;
     }
-    ["ingress", "egress"].into_iter().filter_map(|field| spec.child(field)).try_for_each(check_rules)
+    rules.into_iter().try_for_each(check_rules)
+}
+
+/// Checks the selector of the containers to which the rules apply. An empty one opens those that other policies close.
+fn check_own_selector(spec: &Node) -> Result<(), ParseError> {
+    for field in ["containerSelector", "podSelector"] {
+        let hint = format!("write `{field}: {{}}` to apply the rules to all containers");
+        require_value(spec, field, &hint)?;
+        if let Some(selector) = spec.child(field) {
+            require_value(selector, "matchLabels", &hint)?;
+            require_value(selector, "matchExpressions", &hint)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks a list of rules, or any part of one.

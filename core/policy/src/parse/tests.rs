@@ -81,6 +81,8 @@ fn invalid_specs_are_rejected_at_their_line() {
         ("  egress:\n  - ports:\n    - protocol: ICMP\n      port: 8", "has no ports"),
         ("  egress:\n  - ports:\n    - protocol: 256", "unknown protocol"),
         ("  ingress:\n  - ports: [{port: 1}]\n    from: # web", "write `from: []` to allow everyone"),
+        ("  ingress: [{}]\n  containerSelector: # web", "to apply the rules to all containers"),
+        ("  ingress: [{}]\n  containerSelector:\n    matchLabels: # web", "matchLabels needs a value"),
         ("  ingress: &a []\n  egress: *a", "aliases"),
         ("  ingress: !!seq []", "tags"),
         ("  ingress: []\n\0  egress: []", "invalid character"),
