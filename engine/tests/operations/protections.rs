@@ -25,6 +25,7 @@ const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("overlay", "dhcp_servers", "10.1.0.1"),
     ("macvlan", "secure", "yes"),
     ("overlay", "com.docker.network.bridge.enable_icc", "false"),
+    ("overlay", "com.docker.network.bridge.enable_ip_masquerade", "false"),
     ("overlay", "com.docker.network.bridge.host_binding_ipv4", "127.0.0.1"),
     ("overlay", "com.docker.network.bridge.gateway_mode_ipv4", "isolated"),
     ("macvlan", "com.docker.network.internal", "true"),

@@ -39,6 +39,7 @@ pub(crate) fn alternative(driver: DriverKind, key: &str, value: &str) -> Option<
         "via" | "vlan" | "dhcp_servers" if is_set => "use the macvlan driver",
         "routers" if is_set => "use the overlay driver",
         "macvlan_mode" | "ipvlan_flag" if isolates => "replace it with a network policy",
+        "enable_ip_masquerade" if !is_on && driver == DriverKind::Overlay => "replace it with --internal",
         "enable_icc" if !is_on => "replace it with a network policy",
         "host_binding_ipv4" if is_set && value != "0.0.0.0" => "replace it with an address in each port mapping",
         "internal" if is_on => "replace it with --internal",
