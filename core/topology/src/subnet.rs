@@ -120,6 +120,12 @@ impl Subnet {
                 KeptFor::Releasing => Purpose::Releasing,
                 KeptFor::Removed => Purpose::Removed,
             };
+            // A host's allocator counts the addresses that it keeps itself as free, and those of other hosts as used.
+            let is_own = kept.host.is_none() && matches!(purpose, Purpose::Stopped | Purpose::Finished);
+            if is_own && prefix.contains(&kept.address) {
+                subnet.in_use += 1;
+                subnet.available = subnet.available.saturating_sub(u128::from(usage.subnet.is_dynamic(kept.address)));
+            }
             let host = kept.host.as_ref().unwrap_or(observer).clone();
             subnet.reserve(Reserved { address: kept.address, purpose, name: kept.name.clone(), host: Some(host) });
         }

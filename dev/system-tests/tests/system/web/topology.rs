@@ -79,6 +79,22 @@ fn topology_follows_the_cluster_and_is_partial_without_a_host() {
 }
 
 #[test]
+fn address_of_a_stopped_container_is_not_free() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::with_net(&underlay, &etcd);
+    let subnet = || named(&fresh(&cluster.daemons[0])["networks"], "lan")["subnets"][0].clone();
+
+    // No other host uses this network and counts the claim.
+    cluster.ok(0, "network create --subnet 10.1.0.0/24 --gateway 10.1.0.1 -o parent=eth0 lan");
+    cluster.ok(0, "run -d --name db --net lan sleep 3600");
+    until!(subnet()["available"] == 252);
+    cluster.ok(0, "stop db");
+    until!(column(&subnet()["reserved"], "purpose") == json!(["gateway", "stopped"]));
+    assert_eq!(subnet()["available"], 252);
+}
+
+#[test]
 fn silent_host_keeps_its_containers_while_the_store_is_slow_or_down() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
