@@ -1,6 +1,7 @@
 /** Checks, against generated data, that the page shows only what it knows and keeps the user's place. */
 
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Page } from "playwright-core";
 import type { Topology } from "../src/api/topology";
 import { gone, launch, open, openTab, partsOf, shown, until } from "./support/browser";
@@ -102,6 +103,27 @@ await signedIn("a result belongs to the form above it", async ({ page, panel, ma
   assert.deepEqual(await Promise.all(fields.map((field) => field.inputValue())), ["api-1", "redis-1", "8080"]);
 });
 
+await signedIn("a corrected form waits for the probes of the earlier one", async ({ server, page, panel }) => {
+  // Like the daemon, this refuses a second `explain` while one runs.
+  let isBusy = false;
+  await page.route("**/api/explain", async (route) => {
+    if (isBusy) return route.fulfill({ status: 503, json: { error: "another viewer's `explain` is running" } });
+    isBusy = true;
+    if (server.explained.length === 0) {
+      await panel.getByRole("textbox", { name: "Port" }).fill("81");
+      await page.keyboard.press("Enter");
+    }
+    await sleep(500);
+    isBusy = false;
+    await route.continue();
+  });
+  await page.goto(`${page.url()}map?from=api-1&to=redis-1:80`);
+  await button(page, "Run").click();
+  await shown(panel.getByRole("alert"));
+  assert.match(await panel.getByRole("alert").innerText(), /Unreachable/);
+  assert.equal(server.explained.at(-1)?.destination, "redis-1:81");
+});
+
 await signedIn("a count is the same in every view", async ({ server: { topology }, page, panel }) => {
   const [host, iot] = [topology.hosts[0]!, topology.networks[2]!];
   const subnet = { ...iot.subnets[0]!, prefix: "10.5.0.0/28", gateway: null, in_use: 2, available: 14, reserved: [] };
@@ -187,6 +209,22 @@ await signedIn("a copied link and Back restore the table, its sort and its filte
   for (let steps = 0; steps < 5; steps++) await page.goBack();
   await shown(page.getByRole("table", { name: "Containers" }));
   await shown(title("redis-1"));
+});
+
+await scenario("a link sorts by traffic", generateTopology(3, 12), "#/list?sort=-received", async (scene) => {
+  const { server, page } = scene;
+  const { id, name } = server.topology.endpoints.find((endpoint) => endpoint.name === "redis-1")!;
+  server.idle.add(id);
+  await page.reload();
+  await shown(page.locator("tbody .rate.idle"));
+  assert((await rows(page))[0]?.startsWith(name));
+});
+
+await scenario("signed out, a network's traffic is unknown", generateTopology(2, 8), "#/list", async ({ page }) => {
+  await shown(page.locator("tbody .rate").filter({ hasText: "bit/s" }));
+  await page.getByRole("button", { name: /^Networks/ }).click();
+  await shown(page.getByRole("table", { name: "Networks" }));
+  assert.equal(await page.getByRole("table").getByText("bit/s").count(), 0);
 });
 
 await signedIn("the address map keeps its subnet", async ({ page, stop }) => {

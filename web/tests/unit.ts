@@ -94,6 +94,8 @@ test("search accepts what the page and `endpoint ls` print", () => {
   assert.deepEqual([names("10.10.0.0/16")[0], names("10.10.0.0/16").length], ["app", 41]);
   assert.deepEqual(names("[fd00:10::4]:53/udp"), ["redis", "app"]);
   assert.deepEqual(names("10.10.0.200/16"), []);
+  app.encrypted = true;
+  assert(search(joinTopology(topology).networks, "WireGuard").some(({ name }) => name === "app"));
 });
 
 test("only what a host has reported is healthy", () => {

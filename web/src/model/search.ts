@@ -1,7 +1,7 @@
 /** Finds hosts, networks and endpoints by name, IP address, MAC address or ID. */
 
 import { contains, parseAddress, parseBlock } from "./addresses";
-import { type Item, networkSummary } from "./cluster";
+import { type Item, carrierLabel, networkSummary } from "./cluster";
 import { hostAndPort } from "./destination";
 import { formatPorts } from "./features";
 import { withoutPrefixLength } from "./format";
@@ -19,7 +19,7 @@ function fields(item: Item): { own: (string | null)[]; context: (string | null |
       const reserved = subnets.flatMap(({ reserved }) => reserved).map(({ name }) => name);
       return {
         own: [item.name, ...subnets.map(({ prefix }) => prefix)],
-        context: [networkSummary(item), parent, ...reserved],
+        context: [networkSummary(item), parent, ...item.segments.map(carrierLabel), ...reserved],
       };
     }
     case "endpoint": {

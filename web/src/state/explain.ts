@@ -27,13 +27,20 @@ useLive.subscribe(({ cluster }) => {
   if (!cluster || cluster.topology.redacted) clearExplain();
 });
 
+/** The daemon runs one `explain` at a time, and finishes it even if its result has been discarded. */
+let latest: Promise<Report | ApiError> | undefined;
+
 /** Sends probes, so only a user's action may call it. A link only fills in the form. */
 export async function runExplain(question: Question) {
   const { from, to, dns, ipv6 } = question;
   useExplain.setState({ ...IDLE, question, running: true });
   const request = { source: from, destination: to, dns, family: ipv6 ? ("ipv6" as const) : undefined };
-  const result = await postExplain(request).catch(ApiError.from);
-  if (useExplain.getState().question !== question) return;
+  const isDiscarded = () => useExplain.getState().question !== question;
+  await latest;
+  if (isDiscarded()) return;
+  latest = postExplain(request).catch(ApiError.from);
+  const result = await latest;
+  if (isDiscarded()) return;
   useExplain.setState(
     result instanceof ApiError ? { error: result, running: false } : { report: result, running: false },
   );

@@ -9,7 +9,8 @@ import { policyLabel } from "../model/features";
 import { count } from "../model/format";
 import { healthLabel } from "../model/health";
 import { search } from "../model/search";
-import { traffic } from "../state/live";
+import { seriesKey } from "../model/traffic";
+import { traffic, useLive } from "../state/live";
 import { TABLES, navigate, useRoute } from "../state/route";
 import { Empty } from "../ui/Controls";
 import { Filter } from "../ui/Filter";
@@ -92,14 +93,15 @@ const HOST_COLUMNS: Column<HostItem>[] = [
   SIZE,
   ...RATES,
 ];
-const NETWORK_COLUMNS: Column<NetworkItem>[] = [
+/** Without a token, the server reports only its own host's share of a network's traffic. */
+const LIMITED_NETWORK_COLUMNS: Column<NetworkItem>[] = [
   NAME,
   STATUS,
   address("Subnet", ({ data }) => data.subnets.map((subnet) => subnet.prefix)),
   { title: "Type", cell: networkSummary, order: networkSummary, className: "wide optional" },
   SIZE,
-  ...RATES,
 ];
+const NETWORK_COLUMNS = [...LIMITED_NETWORK_COLUMNS, ...RATES];
 
 interface ListProps<T> {
   label: string;
@@ -110,7 +112,9 @@ interface ListProps<T> {
 }
 
 function List<T extends Item>({ items, query, ...table }: ListProps<T>) {
-  const rows = useMemo(() => search(items, query), [items, query]);
+  // A link can sort by a rate before any is known, so the first rates sort the rows again.
+  const hasRates = useLive(() => traffic.points(seriesKey.cluster).length > 0);
+  const rows = useMemo(() => search(items, query), [items, query, hasRates]);
   if (rows.length > 0) return <Table {...table} rows={rows} itemOf={(item) => item} />;
   return <Empty icon={SearchX} title={`No ${table.label.toLowerCase()}${query && " match the filter"}`} />;
 }
@@ -120,6 +124,7 @@ const LABELS = { containers: "Containers", hosts: "Hosts", networks: "Networks" 
 export function ListView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
   const { endpoints, hosts, networks } = cluster;
   const totals = { containers: countContainers(endpoints), hosts: hosts.length, networks: networks.length };
+  const networkColumns = cluster.topology.redacted && hosts.length > 1 ? LIMITED_NETWORK_COLUMNS : NETWORK_COLUMNS;
   const { table, filter } = useRoute();
   const shared = { label: LABELS[table], query: useDeferredValue(filter), selected };
   return (
@@ -136,7 +141,7 @@ export function ListView({ cluster, selected }: { cluster: Cluster; selected: It
       </div>
       {table === "containers" && <List {...shared} items={endpoints} columns={ENDPOINT_COLUMNS} />}
       {table === "hosts" && <List {...shared} items={hosts} columns={HOST_COLUMNS} />}
-      {table === "networks" && <List {...shared} items={networks} columns={NETWORK_COLUMNS} />}
+      {table === "networks" && <List {...shared} items={networks} columns={networkColumns} />}
       {table === "containers" && totals.containers < endpoints.length && (
         <p className="table-note muted">A container has one row for each of its networks.</p>
       )}
