@@ -103,7 +103,7 @@ pub(crate) fn respond(
 ///
 /// They are asked from inside the container, because the host may have no route to them, and because a filter such as
 /// Pi-hole has rules for each client. The host's own servers are the exception, because the container may have no route
-/// to those, as to one on the host's VPN.
+/// to those, as to one on the host's VPN. A loopback address always means the container, and never the host.
 pub(crate) fn chosen_plan(
     service: &Service,
     query: &Query,
@@ -113,17 +113,19 @@ pub(crate) fn chosen_plan(
     let table = service.table();
     let sender = service::sender(&table, listener, from)?;
     let local = table.siblings(sender).flat_map(|own| &own.local).find(|local| !local.chosen.is_empty())?;
-    let chosen = local.chosen.clone();
+    let mut chosen = local.chosen.clone();
     let container = sender.sandbox.as_ref().and_then(|sandbox| service.listeners.podman_container(sandbox));
     drop(table);
 
-    let plan = service.plan_with(&chosen, query, listener, from);
-    Some(match container {
-        Some(container) => {
-            (plan.through(&container.relay, &service.host_servers(query)), Arc::clone(&container.health))
-        }
-        None => (plan, Arc::default()),
-    })
+    let Some(container) = container else {
+        chosen.retain(|server| !server.is_loopback());
+        return Some((service.plan_with(&chosen, query, listener, from), Arc::default()));
+    };
+
+    let mut direct = service.host_servers(query);
+    direct.retain(|server| !server.ip().is_loopback());
+    let plan = service.plan_with(&chosen, query, listener, from).through(&container.relay, &direct);
+    Some((plan, Arc::clone(&container.health)))
 }
 
 impl Container {

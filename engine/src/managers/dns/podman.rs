@@ -110,15 +110,23 @@ pub(crate) fn is_podmans(endpoint: &Endpoint) -> bool {
     endpoint.exposed.is_none() && endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Podman)
 }
 
-/// Returns the `--dns` servers of a Podman container, without those that could send its queries straight back: the
-/// container itself, and Trunkline's server, which stands for the usual upstream servers and so ends the list.
+/// Returns the `--dns` servers of a Podman container, without those that could send its queries straight back.
+///
+/// Trunkline's server stands for the usual upstream servers, and so ends the list. A resolver in the container may
+/// expect the other servers in its resolv.conf, where it finds Trunkline's, so it is asked only if the list has
+/// nothing but loopback addresses.
 pub(super) fn chosen_servers(registry: &Registry, endpoint: &Endpoint) -> Vec<IpAddr> {
     let mut chosen = Vec::new();
     if !is_podmans(endpoint) || endpoint.container.rootless {
         return chosen;
     }
 
-    for server in endpoint.container.dns_servers.iter().flatten() {
+    let servers = endpoint.container.dns_servers.as_deref().unwrap_or_default();
+    if servers.iter().all(IpAddr::is_loopback) {
+        return servers.to_vec();
+    }
+
+    for server in servers {
         if registry.networks.values().any(|network| plan::dns::listen_addresses(network).contains(server)) {
             break;
         }

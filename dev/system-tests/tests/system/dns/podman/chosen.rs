@@ -71,6 +71,27 @@ fn chosen_server_that_only_the_host_reaches_still_answers() {
 }
 
 #[test]
+fn resolver_inside_the_container_gets_the_queries() {
+    let (_switch, host, _router, _upstream) = lan();
+    let _of_host = Upstream::start(&host, "127.0.0.1", 2, Behavior::Normal);
+    let fixture = start_as_root(&host);
+    host.run("sh", ["-ec", "echo nameserver 127.0.0.1 >/etc/resolv.conf"]).unwrap();
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+
+    fixture.run("app", "--network lan --dns 127.0.0.1");
+    let pid = fixture.ok("inspect -f {{.State.Pid}} app");
+    let dnsmasq = "dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts";
+    let line = format!("--net --target {pid} {dnsmasq} --host-record={WWW},203.0.113.9");
+    let mut resolver = host.spawn(host.command("nsenter", line.split(' '))).unwrap();
+
+    until_eq("the answer", &"203.0.113.9", || fixture.dig("app", TRUNKLINE, WWW));
+    let answers = [("+tcp www.example.test", "203.0.113.9"), ("web", "192.168.1.20")];
+    fixture.assert_answers("app", &[TRUNKLINE], &answers);
+    resolver.kill().unwrap();
+    resolver.wait().unwrap();
+}
+
+#[test]
 fn dropped_servers_replace_those_of_a_lease() {
     let (switch, host, _router, _upstream) = lan();
     let dhcp = Host::joined("dhcp", &switch, "192.168.1.4/24").unwrap();
