@@ -28,6 +28,9 @@ pub struct Container {
     /// The container's hostname.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Name>,
+    /// The last of the endpoint's aliases, if Podman has added it for the container's hostname.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostname_alias: Option<Name>,
     /// Whether a user without privileges controls the container, and chose all fields except `namespace`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rootless: bool,

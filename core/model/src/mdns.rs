@@ -84,11 +84,9 @@ fn names_with_scope(endpoint: &Endpoint, scope: &str) -> Vec<MdnsName> {
     }
 
     let container = &endpoint.container;
-    let own_name = if endpoint.has_runtime() { container.name.as_ref() } else { Some(&endpoint.name) };
     let labeled = endpoint.url_labels().name.and_then(|name| Container::field(&name));
-    let (service, mut aliases): (Vec<&Name>, Vec<&Name>) =
-        endpoint.aliases.iter().partition(|alias| is_service(endpoint, alias.as_str()));
-    aliases.retain(|alias| Some(*alias) != own_name);
+    let service = endpoint.aliases.iter().filter(|alias| is_service(endpoint, alias.as_str()));
+    let aliases = chosen_aliases(endpoint);
 
     let mut wanted = Vec::new();
     if endpoint.exposed.is_some() {
@@ -98,9 +96,10 @@ fn names_with_scope(endpoint: &Endpoint, scope: &str) -> Vec<MdnsName> {
         wanted.extend(service);
         wanted.extend(&container.hostname);
         wanted.extend(&aliases);
+        wanted.extend(&container.hostname_alias);
     }
     if endpoint.exposed.is_none() {
-        wanted.extend(own_name);
+        wanted.extend(own_name(endpoint));
     }
 
     let mut names: Vec<MdnsName> = Vec::new();
@@ -112,6 +111,22 @@ fn names_with_scope(endpoint: &Endpoint, scope: &str) -> Vec<MdnsName> {
         }
     }
     names
+}
+
+/// Returns the aliases that the user has chosen, and so may share, without the names that the runtime lists among them.
+pub fn chosen_aliases(endpoint: &Endpoint) -> Vec<&Name> {
+    let mut aliases = Vec::from_iter(&endpoint.aliases);
+    aliases.retain(|alias| Some(*alias) != own_name(endpoint) && !is_service(endpoint, alias.as_str()));
+
+    // Remove only the last one, because the user may have given the same alias.
+    if aliases.last().copied() == endpoint.container.hostname_alias.as_ref() {
+        aliases.pop();
+    }
+    aliases
+}
+
+fn own_name(endpoint: &Endpoint) -> Option<&Name> {
+    if endpoint.has_runtime() { endpoint.container.name.as_ref() } else { Some(&endpoint.name) }
 }
 
 /// Returns whether `name` is the Compose service of `endpoint`.

@@ -300,8 +300,11 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let parsed = EndpointOptions::parse(options.options.iter().flatten(), &[]);
 
     let mut aliases = options.aliases.clone().unwrap_or_default();
-    // Skip the short container ID, which Podman adds as an alias.
-    aliases.retain(|alias| !attachment.container_id.starts_with(alias.as_str()));
+    // To the user's aliases, Podman appends the short container ID, and then the hostname if one is set.
+    let is_short_id = |alias: &String| attachment.container_id.get(..12) == Some(alias.as_str());
+    let hostname_alias = aliases.iter().skip_while(|alias| !is_short_id(alias)).find(|alias| !is_short_id(alias));
+    let hostname_alias = hostname_alias.and_then(|alias| Container::field(alias));
+    aliases.retain(|alias| !is_short_id(alias));
     if !attachment.container_name.is_empty() {
         aliases.insert(0, attachment.container_name.clone());
     }
@@ -312,6 +315,7 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
             id: Container::field(&attachment.container_id),
             name: Container::field(&attachment.container_name),
             hostname: attachment.container_hostname.as_deref().and_then(Container::field),
+            hostname_alias,
             ..Container::default()
         },
         options: parsed.map_err(|error| unsupported(error.to_string()))?,

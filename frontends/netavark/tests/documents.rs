@@ -73,6 +73,16 @@ fn unknown_container_option_is_rejected() {
 }
 
 #[test]
+fn alias_that_starts_the_containers_id_is_kept() {
+    let id = "db".repeat(32);
+    let network = json!({ "name": "n", "driver": "trunkline-macvlan" });
+    let own = json!({ "interface_name": "eth0", "aliases": ["db", id[..12]] });
+    let document = json!({ "container_id": id, "network": network, "network_options": own });
+    let endpoint = spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).unwrap();
+    assert_eq!(endpoint.aliases, ["db"]);
+}
+
+#[test]
 fn route_and_ipam_options_are_translated_or_rejected() {
     let requested = |driver: &str, options: Value, ifname: &str| {
         let network = json!({ "name": "n", "driver": driver, "options": options });

@@ -62,7 +62,7 @@ pub(super) fn restricted_spec(
         return Err(forbidden(action));
     }
 
-    let Container { id, name, hostname, .. } = given.container.clone();
+    let Container { id, name, hostname, hostname_alias, .. } = given.container.clone();
     let EndpointOptions { bandwidth, metric, web_port, web_scheme, .. } = given.options;
     let namespace = Some(Name::new(NameKind::Endpoint, &account.namespace())?);
     Ok(EndpointSpec {
@@ -77,7 +77,7 @@ pub(super) fn restricted_spec(
         options: EndpointOptions { bandwidth, metric, web_port, web_scheme, ..EndpointOptions::default() },
         publish: given.publish.clone(),
         aliases: given.aliases.clone(),
-        container: Container { id, name, namespace, hostname, rootless: true, ..Container::default() },
+        container: Container { id, name, namespace, hostname, hostname_alias, rootless: true, ..Container::default() },
         ..EndpointSpec::default()
     })
 }

@@ -208,8 +208,7 @@ fn conflict(
 
 /// Returns whether `label` is a network alias of the endpoint, which replicas can share.
 fn is_alias(endpoint: &Endpoint, label: &str) -> bool {
-    let mut aliases = endpoint.aliases.iter().filter(|alias| Some(*alias) != endpoint.container.name.as_ref());
-    aliases.any(|alias| mdns::label_of(alias.as_str()).as_deref() == Some(label))
+    mdns::chosen_aliases(endpoint).iter().any(|alias| mdns::label_of(alias.as_str()).as_deref() == Some(label))
 }
 
 /// Returns whether only `podman.socket` could tell if the container is in a project, and so may not share its aliases.

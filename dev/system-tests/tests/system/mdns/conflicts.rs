@@ -132,16 +132,17 @@ fn namesakes_on_two_hosts_compete_but_aliases_share() {
     let flags = "-d trunkline-macvlan --ipam-driver trunkline -o parent=eth0 -o mdns=true --subnet 192.168.56.0/24";
     for (node, last) in [(&first, 101), (&second, 102)] {
         node.docker(&format!("network create {flags} lan"));
-        node.start_container(&format!("--net lan --ip {} --network-alias www", address(last)), "web");
+        node.start_container(&format!("--net lan --ip {} --hostname till --network-alias www", address(last)), "web");
         let flags = format!("--net lan --ip {} --network-alias store {}", address(last + 10), service("shop", "api"));
         node.start_container(&flags, "shop-api-1");
-        until!(["web", "api", "shop-api-1"].into_iter().all(|name| !resolve(name).is_empty()));
+        until!(["web", "till", "api", "shop-api-1"].into_iter().all(|name| !resolve(name).is_empty()));
     }
 
     until_eq("www.local", &[address(101), address(102)], || resolve("www"));
     until_eq("store.local", &[address(111), address(112)], || resolve("store"));
     assert_eq!(resolve("api"), [address(111)]);
     assert_eq!(resolve("web"), [address(101)]);
+    assert_eq!(resolve("till"), [address(101)]);
     let check = || host::unwrapped(&second.daemon.cli(["check"]).unwrap().stdout);
     until!(check().contains("web.local belongs to container web on h0"));
 

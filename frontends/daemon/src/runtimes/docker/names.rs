@@ -168,8 +168,7 @@ impl DockerNames {
                 self.set_ready(&settings.endpoint, ready)?;
             }
 
-            let aliases: Vec<String> =
-                settings.aliases.iter().filter(|alias| !found.is_short_id(alias)).cloned().collect();
+            let aliases = found.aliases_in(settings);
             self.engine
                 .name_endpoint(&settings.endpoint, &container, &aliases, Some(&labels))
                 .map_err(io::Error::other)?;

@@ -93,6 +93,23 @@ impl ContainerDetails {
         self.id.get(..12) == Some(name)
     }
 
+    /// Returns the container's aliases on a network, without the short ID and the hostname that older versions add.
+    ///
+    /// The user may have given the hostname as an alias too. It therefore stays if it would not resolve otherwise, or
+    /// if it is the service's name.
+    pub(super) fn aliases_in(&self, settings: &EndpointSettings) -> Vec<String> {
+        let hostname = &self.config.hostname;
+        let is_service = self.config.labels.get(compose::SERVICE) == Some(hostname);
+        let needs_alias = is_service || hostname.contains('.') || self.has_borrowed_hostname();
+
+        let mut aliases = settings.aliases.clone();
+        aliases.retain(|alias| !self.is_short_id(alias));
+        if settings.dns_names.is_empty() && !needs_alias {
+            aliases.retain(|alias| alias != hostname);
+        }
+        aliases
+    }
+
     /// Returns whether the hostname is that of the host or, in a one-off container, of its service.
     pub(super) fn has_borrowed_hostname(&self) -> bool {
         let hostname = &self.config.hostname;

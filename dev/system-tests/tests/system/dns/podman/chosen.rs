@@ -115,3 +115,20 @@ fn dropped_servers_replace_those_of_a_lease() {
     until_eq("the servers of app", &"192.168.1.2 192.168.1.1", || servers("app"));
     assert_eq!(servers("plain"), "192.168.1.3");
 }
+
+#[test]
+fn equal_hostnames_do_not_share_a_local_name() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+
+    fixture.run("shop", "--network lan:ip=192.168.1.30,alias=www --hostname app");
+    until_eq("app.local", &"192.168.1.30", || fixture.dig("web", TRUNKLINE, "app.local"));
+    fixture.run("wiki", "--network lan:ip=192.168.1.31,alias=www --hostname app");
+    // The alias is shared only once Podman has reported the labels of both.
+    until_eq("www.local is shared", &true, || {
+        let answer = fixture.dig("web", TRUNKLINE, "www.local");
+        answer.contains("192.168.1.30") && answer.contains("192.168.1.31")
+    });
+    assert_eq!(fixture.dig("web", TRUNKLINE, "app.local"), "192.168.1.30");
+}
