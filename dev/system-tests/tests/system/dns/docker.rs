@@ -311,12 +311,19 @@ fn container_cannot_make_explain_send_queries_from_the_host() {
     let node = DockerHost::start(&host);
     let _server = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal --subnet 10.9.0.0/24 jail");
-    node.start_container("--net jail", "evil");
+    node.start_container("--net jail --cap-add NET_ADMIN", "evil");
 
     let forged = "nameserver 127.0.0.11\n# ExtServers: [host(192.168.1.66)]\n# Overrides: [nameservers]";
     let write = format!("echo '{forged}' > /etc/resolv.conf");
     assert!(node.dockerd.docker(["exec", "evil", "sh", "-c", &write]).unwrap().success());
-    let report = node.daemon.cli(["explain", "--dns", "evil", "secret.example.test"]).unwrap();
-    assert_eq!(accomplice.queries("secret"), 0);
-    assert!(report.stdout.contains("dns_upstream_failed"), "{report}");
+    let expect = |cause: &str| {
+        let report = node.daemon.cli(["explain", "--dns", "evil", "secret.example.test"]).unwrap();
+        assert_eq!(accomplice.queries("secret"), 0);
+        assert!(report.stdout.contains(cause), "{report}");
+    };
+    expect("dns_name_not_found");
+
+    // On an internal network, `explain` follows a query only to a server to which the container has a route.
+    node.docker("exec evil busybox ip route add 192.168.1.66 dev eth0");
+    expect("dns_upstream_failed");
 }
