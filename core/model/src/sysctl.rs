@@ -10,7 +10,7 @@ pub type Ipv6Sysctls = BTreeMap<Ipv6Sysctl, i64>;
 /// A sysctl in `net.ipv6.conf.INTERFACE` (Documentation/networking/ip-sysctl.rst).
 ///
 /// They are listed in the order in which to write them. On an interface that is already up, the limits must be in place
-/// before the first router advertisement is accepted.
+/// before the first router advertisement is accepted, and a refusal must be in place before IPv6 is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ipv6Sysctl {
@@ -20,12 +20,12 @@ pub enum Ipv6Sysctl {
     AcceptRaRtInfoMinPlen,
     /// The longest prefix that an advertised route may have.
     AcceptRaRtInfoMaxPlen,
-    /// Whether IPv6 is off.
-    DisableIpv6,
     /// Whether router advertisements are accepted.
     AcceptRa,
     /// Whether advertised prefixes yield addresses.
     Autoconf,
+    /// Whether IPv6 is off.
+    DisableIpv6,
 }
 
 impl Ipv6Sysctl {
@@ -34,9 +34,9 @@ impl Ipv6Sysctl {
         Self::RaDefrtrMetric,
         Self::AcceptRaRtInfoMinPlen,
         Self::AcceptRaRtInfoMaxPlen,
-        Self::DisableIpv6,
         Self::AcceptRa,
         Self::Autoconf,
+        Self::DisableIpv6,
     ];
 
     /// Returns the name of its file in `/proc/sys`.

@@ -60,7 +60,7 @@ pub(crate) fn static_ipv6_sysctls(ipv6: bool) -> Vec<Sysctl> {
     if !ipv6 {
         return vec![Sysctl::ipv6("disable_ipv6", "1")];
     }
-    vec![Sysctl::ipv6("disable_ipv6", "0"), Sysctl::ipv6("accept_ra", "0"), Sysctl::ipv6("autoconf", "0")]
+    vec![Sysctl::ipv6("accept_ra", "0"), Sysctl::ipv6("autoconf", "0"), Sysctl::ipv6("disable_ipv6", "0")]
 }
 
 /// Returns the routes through an endpoint's interface that the container's own connections can use.

@@ -5,7 +5,7 @@ use model::Ipv6Sysctl::{
 };
 use model::{Endpoint, Ipv6Sysctl, Ipv6Sysctls, Network, Runtime, option};
 
-use crate::{ADVERTISED_PREFIX_LEN, Sysctl};
+use crate::{ADVERTISED_PREFIX_LEN, ObservedLink, Op, Route, Sysctl, guard, is_link_local};
 
 /// Returns the sysctls to write on an endpoint's interface. The others keep the container's defaults.
 pub fn planned(network: &Network, endpoint: &Endpoint) -> Ipv6Sysctls {
@@ -26,6 +26,36 @@ pub fn planned(network: &Network, endpoint: &Endpoint) -> Ipv6Sysctls {
 /// Converts `sysctls` to the form that link plans have.
 pub fn to_writes(sysctls: &Ipv6Sysctls) -> Vec<Sysctl> {
     sysctls.iter().map(|(sysctl, value)| Sysctl::ipv6(sysctl.key(), &value.to_string())).collect()
+}
+
+/// Returns whether `sysctls` keep an interface from taking an address from the router.
+pub fn refuses_addresses(sysctls: &Ipv6Sysctls) -> bool {
+    [AcceptRa, Autoconf].iter().any(|sysctl| sysctls.get(sysctl) == Some(&0))
+}
+
+/// Returns the operations that remove what an interface has taken from the router although its `sysctls` refuse it.
+/// The sysctls affect only later advertisements, so the kernel would keep it until it expires, which can take weeks.
+pub fn remove_refused(endpoint: &Endpoint, sysctls: &Ipv6Sysctls, link: &ObservedLink) -> Vec<Op> {
+    let mut taken = link.advertised.clone();
+    // Before Linux 5.18, only its interface identifier shows that an address is from the router.
+    for address in link.addresses.iter().filter(|address| guard::is_autoconfigured(endpoint, address.addr())) {
+        if !is_link_local(address) && endpoint.addresses().all(|own| own != *address) {
+            taken.addresses.push(*address);
+            taken.routes.push(Route::new(address.trunc(), None));
+        }
+    }
+
+    let mut ops = Vec::new();
+    if refuses_addresses(sysctls) {
+        ops.extend(taken.addresses.iter().copied().map(Op::DelAddress));
+    }
+    // The route of an address that someone is adding right now can look like an advertised one.
+    let has_met_router = taken.has_router || !taken.addresses.is_empty();
+    taken.routes.retain(|route| endpoint.addresses().all(|own| own.trunc() != route.destination));
+    if has_met_router && sysctls.get(&AcceptRa) == Some(&0) {
+        ops.extend(taken.routes.into_iter().map(Op::DelRoute));
+    }
+    ops
 }
 
 /// Returns those of a namespace's `defaults` for new interfaces that the container has chosen.

@@ -159,10 +159,10 @@ fn ipv6_stays_enabled_on_links_without_addresses() {
         let plan = plan::endpoint(&network, &endpoint(&network, addr, None));
         plan.sysctls.iter().map(|s| format!("{}={} ", s.key, s.value)).collect()
     };
-    assert_eq!(sysctls(None, &[]), "disable_ipv6=0 accept_ra=0 autoconf=0 ");
+    assert_eq!(sysctls(None, &[]), "accept_ra=0 autoconf=0 disable_ipv6=0 ");
     assert_eq!(sysctls(Some("192.168.1.9/24"), &[]), "disable_ipv6=1 ");
     let advertised =
-        "accept_ra_rt_info_min_plen=64 accept_ra_rt_info_max_plen=64 disable_ipv6=0 accept_ra=1 autoconf=1 ";
+        "accept_ra_rt_info_min_plen=64 accept_ra_rt_info_max_plen=64 accept_ra=1 autoconf=1 disable_ipv6=0 ";
     assert_eq!(sysctls(Some("192.168.1.9/24"), &[("accept_ra", "true")]), advertised);
 }
 

@@ -70,9 +70,27 @@ pub(super) fn apply(
     }
 
     let tag = LinkTag::of(endpoint.id.as_str());
+    let failed = Error::kernel("set the sysctls of container", endpoint.display_name());
+    write_after_docker(cx, at, link, &sysctls).map_err(&failed)?;
+
+    // Docker does not wait for us, so an advertisement may have reached the interface before the sysctls did.
+    if plan::sysctls::refuses_addresses(&sysctls)
+        && let Some(link) = cx.kernel.observe(at, Some(&[tag])).map_err(&failed)?.pop()
+    {
+        let ops = plan::sysctls::remove_refused(endpoint, &sysctls, &link);
+        if !ops.is_empty() {
+            cx.kernel.apply(at, tag, &ops).map_err(&failed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes `sysctls` at the first moment at which Docker will not overwrite them.
+fn write_after_docker(cx: &Context, at: &Netns, link: &LinkInfo, sysctls: &Ipv6Sysctls) -> Result<(), kernel::Error> {
+    let tag = LinkTag(link.group);
     // Docker writes `disable_ipv6` just before it brings the interface up. The first attempt can also fail, because
     // Docker is renaming the interface.
-    if (link.up || !sysctls.contains_key(&DisableIpv6)) && write(cx, at, tag, &sysctls).is_ok() {
+    if (link.up || !sysctls.contains_key(&DisableIpv6)) && write(cx, at, tag, sysctls).is_ok() {
         return Ok(());
     }
 
@@ -83,7 +101,7 @@ pub(super) fn apply(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    write(cx, at, tag, &sysctls).map_err(Error::kernel("set the sysctls of container", endpoint.display_name()))
+    write(cx, at, tag, sysctls)
 }
 
 /// Returns the value with which Docker brings an interface up, unless the user has chosen another.

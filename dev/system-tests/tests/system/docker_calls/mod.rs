@@ -1,5 +1,6 @@
 //! Tests of the Docker plugin protocol without dockerd, including retried requests and daemon crashes.
 
+mod advertisements;
 mod recording;
 
 use std::io::{Read, Write};

@@ -7,6 +7,7 @@
 
 mod addresses;
 mod bandwidth;
+mod early_advertisements;
 mod gateway;
 mod interface;
 mod internet;

@@ -90,21 +90,21 @@ const ROWS: [(&str, &str); 6] = [
 ];
 
 /// The testbed with a router that advertises [`PREFIX`], and admits connections from a client on the internet.
-struct Home<'a> {
+pub(super) struct Home<'a> {
     bed: &'a Testbed<'a>,
     internet: Host,
     is_old_docker: bool,
 }
 
 impl<'a> Home<'a> {
-    fn new(bed: &'a Testbed<'a>) -> Self {
+    pub(super) fn new(bed: &'a Testbed<'a>) -> Self {
         let internet = add_internet(bed.router);
         let is_old_docker = bed.kind == Runtime::Docker && bed.runtime.reference_version() < 28;
         Self { bed, internet, is_old_docker }
     }
 
     /// Creates a network. Trunkline's has subnet number 1, and that of the runtime's own driver has number 2.
-    fn create_network(&self, name: &str, driver: Driver, kind: &str, option: &str) {
+    pub(super) fn create_network(&self, name: &str, driver: Driver, kind: &str, option: &str) {
         let runtime = self.bed.runtime;
         let (parent, number) = if driver == Driver::Reference { ("eth2", 2) } else { ("eth0", 1) };
         let mut flags = format!("--opt=parent={parent}");
