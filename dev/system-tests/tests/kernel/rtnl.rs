@@ -8,6 +8,7 @@ use std::time::Duration;
 use kernel::{Announcement, Error, Events, HostAddress, Kernel, KernelEvent, LanInterface, Netns, Rtnl, SandboxPath};
 use model::{MacAddr, MacvlanMode};
 use plan::{LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op, Route, Sysctl, SysctlFamily};
+use testkit::until;
 
 use crate::fixture::{Sandbox, attachment, capture, ip, link, link_names, with_host};
 
@@ -293,6 +294,28 @@ fn duplicate_link_name_in_sandbox_is_rejected() {
         assert_eq!(error.errno(), Some(libc::EEXIST), "{error}");
         assert!(error.is_busy());
         assert_eq!(link_names(kernel, &sandbox.netns()).len(), 2);
+    });
+}
+
+/// Docker renames an interface right after it has moved it, which is when the daemon writes its sysctls.
+#[test]
+fn sysctl_is_not_lost_in_silence_if_its_link_is_renamed() {
+    with_host(|kernel| {
+        parent("eth9");
+        let sandbox = Sandbox::new(kernel);
+        let netns = sandbox.netns();
+        kernel.apply(&netns, LinkTag(5), &[Op::AddLink(link(5, BRIDGE, Some("eth9")))]).unwrap();
+        let accept_ra = |value: &str| {
+            Op::SetSysctl(Sysctl { family: SysctlFamily::Ipv6, key: "accept_ra".into(), value: value.into() })
+        };
+        // These writes last long enough for the rename to come before the one that matters.
+        let ops = [vec![accept_ra("1"); 10_000], vec![accept_ra("0")]].concat();
+
+        std::thread::scope(|scope| {
+            scope.spawn(|| sandbox.ip("link set eth0 name other"));
+            until!(kernel.apply(&netns, LinkTag(5), &ops).is_ok());
+        });
+        assert_eq!(sandbox.run_ok("cat /proc/sys/net/ipv6/conf/other/accept_ra").trim(), "0");
     });
 }
 

@@ -108,7 +108,12 @@ impl<'a> LinkEditor<'a> {
             Op::SetSysctl(setting) => {
                 let link = self.link(op)?;
                 self.enter()?;
-                sysctl::set(setting, &link.name, || describe::op(op, &link.name))
+                sysctl::set(setting, &link.name, || describe::op(op, &link.name))?;
+                // If the link has just been renamed, its old name looks like a link without IPv6, which `set` skips.
+                if observe::name(self.socket()?, link.index).is_ok_and(|name| name != link.name) {
+                    return Err(Error::refused(describe::op(op, &link.name), libc::EAGAIN));
+                }
+                Ok(())
             }
             Op::SetNamespaceSysctl(setting) => {
                 self.enter()?;
