@@ -32,12 +32,25 @@ pub(crate) fn restorable<'a>(
     request: &EndpointRequest,
 ) -> Option<&'a PreviousAssignment> {
     let requested = request.addresses();
-    previous.dynamic().find(|old| {
-        let mut unleased = old.addresses.iter().filter(|address| !is_leased(network, **address));
-        old.addresses.is_empty()
-            || old.addresses.iter().any(|address| requested.contains(address))
-            || unleased.any(|address| choice::may_return(registry, network, old, *address, request.reach))
-    })
+    let returning = |old: &PreviousAssignment| -> Vec<IpAddr> {
+        let may_return = |address: IpAddr| {
+            !is_leased(network, address) && choice::may_return(registry, network, old, address, request.reach)
+        };
+        old.addresses.iter().copied().filter(|address| requested.contains(address) || may_return(*address)).collect()
+    };
+    let best = previous.dynamic().find(|old| old.addresses.is_empty() || !returning(old).is_empty())?;
+    let rest = returning(best);
+    if rest == best.addresses {
+        return Some(best);
+    }
+
+    // If another container has only some of those addresses, this one may already have run with the rest and a
+    // stopgap. It keeps that stopgap, or else it would get a new address at every restart.
+    let completed = previous.dynamic().find(|old| {
+        let addresses = returning(old);
+        addresses.len() > rest.len() && rest.iter().all(|address| addresses.contains(address))
+    });
+    Some(completed.unwrap_or(best))
 }
 
 /// Returns the assignments of a container whose runtime has named it, best first.

@@ -218,7 +218,8 @@ impl TestContainer {
         EndpointSpec {
             owner: Some(Owner { runtime, container: self.name.clone(), ifname: "eth0".into() }),
             container: self.identity(),
-            ip: self.static_address.map(|address| address.to_string()),
+            ip: self.static_address.filter(IpAddr::is_ipv4).map(|address| address.to_string()),
+            ip6: self.static_address.filter(IpAddr::is_ipv6).map(|address| address.to_string()),
             ..EndpointSpec::default()
         }
     }

@@ -60,6 +60,7 @@ mod runtime_plugins;
 mod several_addresses;
 mod stable_addresses;
 mod sticky_addresses;
+mod stopgaps;
 mod store_switch;
 mod versions;
 mod via;
