@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 use model::Timestamp;
+use trunkline_engine::Error;
 
 use super::history::{self, NEVER, Run};
 use super::{LARGE, SMALL};
@@ -17,6 +18,13 @@ pub(super) struct User<'a> {
     number: u8,
     random: Rng,
     services: Vec<TestContainer>,
+}
+
+/// What was true when a container began to start.
+struct Attempt {
+    store_events: usize,
+    was_reachable: bool,
+    starting: u64,
 }
 
 impl<'a> User<'a> {
@@ -84,21 +92,32 @@ impl<'a> User<'a> {
 
             run.stopping = history::now();
             if run.container.is_docker() {
-                // In the small pool, an unfinished start could take an address without the history knowing it.
-                let count = self.random.usize(..=if run.container.network == SMALL { 3 } else { 6 });
-                let mut container = run.container.clone();
-                let mut last = Call::Join;
-                for call in STOP.into_iter().chain(START).take(count) {
-                    last = call;
-                    if container.call(self.host, call).is_err() {
-                        break;
-                    }
-                }
-                interrupted.push((container, last));
+                let container = run.container.clone();
+                interrupted.push(self.restart_partly(container));
             }
-            run.stopped = history::now();
+            self.runs[index].stopped = history::now();
         }
         interrupted
+    }
+
+    /// Makes some or all of Docker's calls to restart `container`. Returns it with the last call.
+    fn restart_partly(&mut self, mut container: TestContainer) -> (TestContainer, Call) {
+        // In the small pool, an unfinished start could take an address without the history knowing it.
+        let count = self.random.usize(..=if container.network == SMALL { 3 } else { 6 });
+        let attempt = self.begin_attempt();
+        let mut last = Call::Join;
+        for call in STOP.into_iter().chain(START).take(count) {
+            last = call;
+            if container.call(self.host, call).is_err() {
+                break;
+            }
+            // The endpoint counts as a run although the container never starts, so it can end the use of a stopgap.
+            if call == Call::CreateEndpoint {
+                let run = self.end_attempt(&attempt, container.clone(), None);
+                self.runs.push(Run { stopping: history::now(), stopped: history::now(), ..run });
+            }
+        }
+        (container, last)
     }
 
     fn run_job(&mut self) {
@@ -115,28 +134,34 @@ impl<'a> User<'a> {
     }
 
     fn start(&mut self, mut container: TestContainer, is_job: bool) {
+        let attempt = self.begin_attempt();
+        let refusal = container.start(self.host).err();
+        let run = self.end_attempt(&attempt, container, refusal);
+        self.runs.push(Run { is_job, ..run });
+    }
+
+    fn begin_attempt(&self) -> Attempt {
         // A request that failed before the connection was repaired can still start an outage.
-        let events = self.count_store_events();
-        let was_reachable = self.host.store_reachable();
+        let store_events = self.count_store_events();
+        Attempt { store_events, was_reachable: self.host.store_reachable(), starting: history::now() }
+    }
 
-        let starting = history::now();
-        let refusal = container.start(self.host).err().map(|error| (error.code(), error.to_string()));
+    fn end_attempt(&self, attempt: &Attempt, container: TestContainer, refusal: Option<Error>) -> Run {
         let started = history::now();
-
-        let had_outage = self.expects_outage || !was_reachable || self.count_store_events() != events;
+        let had_outage =
+            self.expects_outage || !attempt.was_reachable || self.count_store_events() != attempt.store_events;
         let end = if refusal.is_some() { started } else { NEVER };
-        let host = self.host.name.clone();
-        self.runs.push(Run {
-            host,
+        Run {
+            host: self.host.name.clone(),
             container,
-            is_job,
+            is_job: false,
             had_outage,
-            refusal,
-            starting,
+            refusal: refusal.map(|error| (error.code(), error.to_string())),
+            starting: attempt.starting,
             started,
             stopping: end,
             stopped: end,
-        });
+        }
     }
 
     fn count_store_events(&self) -> usize {
