@@ -39,6 +39,7 @@ mod encryption;
 mod endpoints;
 mod failover;
 mod faults;
+mod flapping_store;
 mod handoff;
 mod hostile_store;
 mod identity;

@@ -64,20 +64,21 @@ impl Shortage {
             }
         }
 
-        if error.is_store_outage() && self.outlast_outage(cx, &network) {
+        if error.is_store_outage() && self.outlast_outage(cx, &network, &error) {
             return Ok(());
         }
         Err(cx.records.map_store_error(network.name.as_str(), error))
     }
 
     /// Waits for the store if the outage is likely to be short, and then falls back on the addresses that are held.
-    fn outlast_outage(&mut self, cx: &Context, network: &Network) -> bool {
+    fn outlast_outage(&mut self, cx: &Context, network: &Network, error: &Error) -> bool {
         self.outages += 1;
         if self.outages <= MAX_OUTAGE_RETRIES && cx.records.await_store(self.started) {
             return true;
         }
         if self.has_given_up {
-            return false;
+            // If the store had returned briefly, the last attempt relied on it instead of on the held addresses.
+            return matches!(error, Error::Store { .. }) && self.outages <= MAX_OUTAGE_RETRIES;
         }
 
         self.has_given_up = true;
