@@ -23,12 +23,16 @@ const { metafile } = await build({
   logLevel: "warning",
 });
 
+/** Packages that are published without a license file, and the package from the same repository that has it. */
+const LICENSED_WITH = { "react-compiler-runtime": "node_modules/react" };
+
 /** Returns a package's name, version and license text. Fails if the package has no license file. */
 async function notice(directory) {
   const { name, version, license } = JSON.parse(await readFile(`${directory}/package.json`, "utf8"));
-  const file = (await readdir(directory)).find((entry) => /^licen[sc]e/i.test(entry));
+  const source = LICENSED_WITH[name] ?? directory;
+  const file = (await readdir(source)).find((entry) => /^licen[sc]e/i.test(entry));
   if (!file) throw new Error(`${name} has no license file`);
-  return `${name} ${version} (${license})\n\n${(await readFile(`${directory}/${file}`, "utf8")).trim()}\n`;
+  return `${name} ${version} (${license})\n\n${(await readFile(`${source}/${file}`, "utf8")).trim()}\n`;
 }
 
 const packageOf = (input) => input.match(/^.*node_modules\/(@[^/]+\/)?[^/]+/)?.[0] ?? [];

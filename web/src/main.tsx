@@ -1,10 +1,10 @@
 import { createRoot } from "react-dom/client";
-import { followOtherTabs } from "./api/token";
-import { App } from "./shell/App";
-import { ErrorBoundary } from "./shell/Screens";
-import { startDisplay } from "./state/display";
-import { refresh, startPolling } from "./state/live";
-import { startRouting } from "./state/route";
+import { followOtherTabs } from "./api/token.ts";
+import { App } from "./shell/App.tsx";
+import { ErrorBoundary } from "./shell/Screens.tsx";
+import { startDisplay } from "./state/display.ts";
+import { refresh, startPolling } from "./state/live.ts";
+import { startRouting } from "./state/route.ts";
 
 startDisplay();
 startRouting(refresh);

@@ -4,11 +4,11 @@
  */
 
 import assert from "node:assert/strict";
-import { gone, launch, open, partsOf, shown, until } from "./support/browser";
-import { closeRequests, request } from "./support/fixture";
-import { step } from "./support/steps";
+import { gone, launch, open, partsOf, shown, until } from "./support/browser.ts";
+import { closeRequests, request } from "./support/fixture.ts";
+import { step } from "./support/steps.ts";
 
-const [address = "", token = ""] = process.argv[3]?.split("#token=") ?? [];
+const [address = "", token = ""] = process.argv[2]?.split("#token=") ?? [];
 
 const browser = await launch();
 const session = await open(browser, address);

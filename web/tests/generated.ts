@@ -1,10 +1,10 @@
 /** Checks the page against generated data: a large cluster, a phone, and states that real daemons rarely reach. */
 
 import assert from "node:assert/strict";
-import { PHONE, gone, launch, open, partsOf, shown, until } from "./support/browser";
-import { attach, generateServer, generateTopology } from "./support/generator";
-import { GeneratedServer, TOKEN } from "./support/server";
-import { step } from "./support/steps";
+import { PHONE, gone, launch, open, partsOf, shown, until } from "./support/browser.ts";
+import { attach, generateServer, generateTopology } from "./support/generator.ts";
+import { GeneratedServer, TOKEN } from "./support/server.ts";
+import { step } from "./support/steps.ts";
 
 /** Rendering cost follows the number of elements, which unlike time does not depend on the machine's load. */
 const MAX_ELEMENTS = 5000;

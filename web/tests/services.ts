@@ -4,12 +4,12 @@
  */
 
 import assert from "node:assert/strict";
-import { gone, launch, open, partsOf, shown } from "./support/browser";
-import { closeRequests, request } from "./support/fixture";
-import { step } from "./support/steps";
+import { gone, launch, open, partsOf, shown } from "./support/browser.ts";
+import { closeRequests, request } from "./support/fixture.ts";
+import { step } from "./support/steps.ts";
 
 const browser = await launch();
-const session = await open(browser, process.argv[3] ?? "");
+const session = await open(browser, process.argv[2] ?? "");
 const { page } = session;
 const { panel, title, section } = partsOf(page);
 const row = (table: string, name: string) => page.getByRole("table", { name: table }).getByRole("row", { name });

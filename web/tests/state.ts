@@ -3,11 +3,11 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Page } from "playwright-core";
-import type { Topology } from "../src/api/topology";
-import { gone, launch, open, openTab, partsOf, shown, until } from "./support/browser";
-import { attach, generateServer, generateTopology } from "./support/generator";
-import { GeneratedServer, TOKEN } from "./support/server";
-import { step } from "./support/steps";
+import type { Topology } from "../src/api/topology.ts";
+import { gone, launch, open, openTab, partsOf, shown, until } from "./support/browser.ts";
+import { attach, generateServer, generateTopology } from "./support/generator.ts";
+import { GeneratedServer, TOKEN } from "./support/server.ts";
+import { step } from "./support/steps.ts";
 
 const REJECTED = "is wrong or has been replaced";
 

@@ -3,22 +3,22 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import type { Stats } from "../src/api/stats";
-import type { Network } from "../src/api/topology";
-import { overlap } from "../src/map/label";
-import { type Box, type Point, computeLayout, endpointY } from "../src/map/layout";
-import { traceReport } from "../src/map/trace";
-import { connect, routeWires } from "../src/map/wires";
-import { assignments, cellsOf, formatBlock, parseAddress, parseBlock } from "../src/model/addresses";
-import { poolUsage, zoomToUsed } from "../src/model/addresses";
-import { type Cluster, findItem, joinTopology } from "../src/model/cluster";
-import { PHRASES } from "../src/model/events";
-import { bitRate, count } from "../src/model/format";
-import { groupNetworks, neighborsOf } from "../src/model/groups";
-import { healthLabel } from "../src/model/health";
-import { search } from "../src/model/search";
-import { TrafficHistory } from "../src/model/traffic";
-import { attach, generateReport, generateServer, generateTopology } from "./support/generator";
+import type { Stats } from "../src/api/stats.ts";
+import type { Network } from "../src/api/topology.ts";
+import { overlap } from "../src/map/label.ts";
+import { type Box, type Point, computeLayout, endpointY } from "../src/map/layout.ts";
+import { traceReport } from "../src/map/trace.ts";
+import { connect, routeWires } from "../src/map/wires.ts";
+import { assignments, cellsOf, formatBlock, parseAddress, parseBlock } from "../src/model/addresses.ts";
+import { poolUsage, zoomToUsed } from "../src/model/addresses.ts";
+import { type Cluster, findItem, joinTopology } from "../src/model/cluster.ts";
+import { PHRASES } from "../src/model/events.ts";
+import { bitRate, count } from "../src/model/format.ts";
+import { groupNetworks, neighborsOf } from "../src/model/groups.ts";
+import { healthLabel } from "../src/model/health.ts";
+import { search } from "../src/model/search.ts";
+import { TrafficHistory } from "../src/model/traffic.ts";
+import { attach, generateReport, generateServer, generateTopology } from "./support/generator.ts";
 
 const layoutOf = (cluster: Cluster, minRowHeights: number[] = [], singleColumn = false) =>
   computeLayout(cluster, { singleColumn, isFolded: () => false, pinned: new Set(), minRowHeights });

@@ -1,19 +1,20 @@
 /** Sends requests to the web server. */
 
-import type { ExplainRequest, Report } from "./explain";
-import { getToken } from "./token";
+import type { ExplainRequest, Report } from "./explain.ts";
+import { getToken } from "./token.ts";
 
 const POLL_TIMEOUT_MS = 15_000;
 const EXPLAIN_TIMEOUT_MS = 90_000;
 
 /** A failed request. `status` is the HTTP status, or 0 if no response arrived. */
 export class ApiError extends Error {
-  constructor(
-    readonly status: number,
-    message: string,
-    readonly hint: string | null = null,
-  ) {
+  readonly status: number;
+  readonly hint: string | null;
+
+  constructor(status: number, message: string, hint: string | null = null) {
     super(message);
+    this.status = status;
+    this.hint = hint;
   }
 
   static from(error: unknown): ApiError {

@@ -2,18 +2,18 @@
 
 import type { Node, NodeProps } from "@xyflow/react";
 import { EthernetPort, Globe, Router, Unplug, Waypoints } from "lucide-react";
-import { type NetworkItem, countContainers, networkSummary } from "../model/cluster";
-import { plural } from "../model/format";
-import { HealthIcon } from "../ui/Health";
-import { ItemIcon } from "../ui/Item";
-import { PoolUsage } from "../ui/PoolUsage";
-import { Sparkline } from "../ui/Traffic";
-import { classes, groupColor, networkColor } from "../ui/classes";
-import type { Marked } from "./HostNode";
-import { Stop } from "./Stop";
-import type { GroupCard, RouterCard } from "./layout";
-import type { Trace } from "./trace";
-import { useIsDistant } from "./viewport";
+import { type NetworkItem, countContainers, networkSummary } from "../model/cluster.ts";
+import { plural } from "../model/format.ts";
+import { HealthIcon } from "../ui/Health.tsx";
+import { ItemIcon } from "../ui/Item.tsx";
+import { PoolUsage } from "../ui/PoolUsage.tsx";
+import { Sparkline } from "../ui/Traffic.tsx";
+import { classes, groupColor, networkColor } from "../ui/classes.ts";
+import type { Marked } from "./HostNode.tsx";
+import { Stop } from "./Stop.tsx";
+import type { GroupCard, RouterCard } from "./layout.ts";
+import type { Trace } from "./trace.ts";
+import { useIsDistant } from "./viewport.ts";
 
 const ICONS = { lan: EthernetPort, isolated: Unplug, overlays: Waypoints };
 

@@ -11,19 +11,19 @@ import {
   TriangleAlert,
   Waypoints,
 } from "lucide-react";
-import { type EndpointItem, type HostItem, carrierLabel, countContainers } from "../model/cluster";
-import { policySummary } from "../model/features";
-import { count, plural } from "../model/format";
-import { healthLabel, isSilent } from "../model/health";
-import { seriesKey } from "../model/traffic";
-import { select } from "../state/route";
-import { HealthDot, PolicyIcon, linkState } from "../ui/Health";
-import { Sparkline, Throughput } from "../ui/Traffic";
-import { classes, networkColor } from "../ui/classes";
-import { Stop } from "./Stop";
-import { toggleFolded } from "./folding";
-import { type HostCard, SIZE, type Section, type Uplink } from "./layout";
-import { useIsDistant, useIsNearScreen } from "./viewport";
+import { type EndpointItem, type HostItem, carrierLabel, countContainers } from "../model/cluster.ts";
+import { policySummary } from "../model/features.ts";
+import { count, plural } from "../model/format.ts";
+import { healthLabel, isSilent } from "../model/health.ts";
+import { seriesKey } from "../model/traffic.ts";
+import { select } from "../state/route.ts";
+import { HealthDot, PolicyIcon, linkState } from "../ui/Health.tsx";
+import { Sparkline, Throughput } from "../ui/Traffic.tsx";
+import { classes, networkColor } from "../ui/classes.ts";
+import { Stop } from "./Stop.tsx";
+import { toggleFolded } from "./folding.ts";
+import { type HostCard, SIZE, type Section, type Uplink } from "./layout.ts";
+import { useIsDistant, useIsNearScreen } from "./viewport.ts";
 
 /** `marked` has the IDs of the selected object and of the ends of the `explain` path. */
 export type Marked = (string | null | undefined)[];

@@ -1,23 +1,31 @@
 /** The map: combines the layout, the selection and the `explain` path into a React Flow canvas. */
 
-import { Background, MiniMap, type Node, ReactFlow, ReactFlowProvider, useStore } from "@xyflow/react";
+import {
+  Background,
+  MiniMap,
+  type Node,
+  ReactFlow,
+  ReactFlowProvider,
+  useOptionsStore,
+  useViewportStore,
+} from "@xyflow/react";
 import { type KeyboardEvent, useEffect, useMemo, useRef } from "react";
-import type { Report } from "../api/explain";
-import type { Cluster, Item } from "../model/cluster";
-import type { Group } from "../model/groups";
-import { useDisplay } from "../state/display";
-import { useCurrentExplain } from "../state/explain";
-import { navigate, useRoute } from "../state/route";
-import { classes } from "../ui/classes";
-import { GroupNode, OutsideNode, RouterNode } from "./GroupNode";
-import { HostNode } from "./HostNode";
-import { TraceLayer, WireLayer } from "./Overlays";
-import { Toolbar } from "./Toolbar";
-import { isFolded, useFolding } from "./folding";
-import { nextStop } from "./keyboard";
-import { type Box, type Layout, SIZE, computeLayout, endpointY } from "./layout";
-import { type Trace, traceReport } from "./trace";
-import { ZOOM, useCamera, useIsDistant } from "./viewport";
+import type { Report } from "../api/explain.ts";
+import type { Cluster, Item } from "../model/cluster.ts";
+import type { Group } from "../model/groups.ts";
+import { useDisplay } from "../state/display.ts";
+import { useCurrentExplain } from "../state/explain.ts";
+import { navigate, useRoute } from "../state/route.ts";
+import { classes } from "../ui/classes.ts";
+import { GroupNode, OutsideNode, RouterNode } from "./GroupNode.tsx";
+import { HostNode } from "./HostNode.tsx";
+import { TraceLayer, WireLayer } from "./Overlays.tsx";
+import { Toolbar } from "./Toolbar.tsx";
+import { isFolded, useFolding } from "./folding.ts";
+import { nextStop } from "./keyboard.ts";
+import { type Box, type Layout, SIZE, computeLayout, endpointY } from "./layout.ts";
+import { type Trace, traceReport } from "./trace.ts";
+import { ZOOM, useCamera, useIsDistant } from "./viewport.ts";
 
 // React Flow styles the type `group` itself.
 const NODE_TYPES = { host: HostNode, networks: GroupNode, router: RouterNode, outside: OutsideNode };
@@ -85,8 +93,9 @@ function Canvas(props: Props) {
   const layout = useLayout(props, report);
   const trace = useMemo(() => report && traceReport(layout, report), [layout, report]);
   const nodes = useMemo(() => buildNodes(layout, selected, report, trace), [layout, selected, report, trace]);
-  const isReady = useStore((flow) => flow.panZoom !== null && flow.width > 0);
-  const height = useStore((flow) => flow.height);
+  const canMove = useOptionsStore((flow) => flow.panZoom !== null);
+  const isReady = useViewportStore((flow) => flow.width > 0) && canMove;
+  const height = useViewportStore((flow) => flow.height);
   const camera = useCamera();
   const fit = (animate = true) => camera.fit(layout.bounds, { animate, fillWidth: isPhone });
 

@@ -1,16 +1,16 @@
 /** The lines on the map: the wires of the LANs and the tunnels, and the path of an `explain` report. */
 
-import { ViewportPortal, useStore } from "@xyflow/react";
+import { ViewportPortal, useViewportStore } from "@xyflow/react";
 import { type CSSProperties, useMemo } from "react";
-import type { Step } from "../api/explain";
-import type { Item } from "../model/cluster";
-import { stepTitle } from "../model/format";
-import { traffic, useLive } from "../state/live";
-import { StepIcon } from "../ui/Health";
-import { classes, groupColor } from "../ui/classes";
-import type { Layout, Point } from "./layout";
-import type { Marker, Trace } from "./trace";
-import { type Wire, roundedPath, routeWires } from "./wires";
+import type { Step } from "../api/explain.ts";
+import type { Item } from "../model/cluster.ts";
+import { stepTitle } from "../model/format.ts";
+import { traffic, useLive } from "../state/live.ts";
+import { StepIcon } from "../ui/Health.tsx";
+import { classes, groupColor } from "../ui/classes.ts";
+import type { Layout, Point } from "./layout.ts";
+import type { Marker, Trace } from "./trace.ts";
+import { type Wire, roundedPath, routeWires } from "./wires.ts";
 
 /** Draws dots as zero-length lines with round caps. */
 const dots = (points: Point[]) => points.map(({ x, y }) => `M${x} ${y}h0`).join("");
@@ -50,7 +50,7 @@ function WireLine({ wire, muted }: { wire: Wire; muted: boolean }) {
 
 export function TraceLayer({ trace, highlighted }: { trace: Trace; highlighted: Step | null }) {
   // The path keeps its size on the screen when the map is zoomed out.
-  const scale = useStore((flow) => Math.max(1, 0.9 / flow.transform[2]));
+  const scale = useViewportStore((flow) => Math.max(1, 0.9 / flow.transform[2]));
   return (
     <ViewportPortal>
       <div className="trace" style={{ "--scale": scale } as CSSProperties} aria-hidden>

@@ -1,8 +1,8 @@
 import type { CSSProperties, ReactNode } from "react";
-import type { Item } from "../model/cluster";
-import { policyLabel } from "../model/features";
-import { healthLabel } from "../model/health";
-import { select } from "../state/route";
+import type { Item } from "../model/cluster.ts";
+import { policyLabel } from "../model/features.ts";
+import { healthLabel } from "../model/health.ts";
+import { select } from "../state/route.ts";
 
 interface Props {
   item: Item;

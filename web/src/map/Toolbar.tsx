@@ -1,7 +1,7 @@
 import { FoldVertical, Minus, Plus, Scan, ShieldCheck, UnfoldVertical } from "lucide-react";
-import { IconButton } from "../ui/Controls";
-import { foldAll, useFolding } from "./folding";
-import type { Camera } from "./viewport";
+import { IconButton } from "../ui/Controls.tsx";
+import { foldAll, useFolding } from "./folding.ts";
+import type { Camera } from "./viewport.ts";
 
 /** The map's zoom and folding controls, and its legend. */
 export function Toolbar({ camera, onFit }: { camera: Camera; onFit: () => void }) {

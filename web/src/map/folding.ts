@@ -1,7 +1,7 @@
 /** Which hosts list their containers on the map, and which only summarize them. */
 
 import { create } from "zustand";
-import { useLive } from "../state/live";
+import { useLive } from "../state/live.ts";
 
 /** A cluster with more endpoints than this starts with all hosts folded. */
 const MAX_UNFOLDED_ENDPOINTS = 150;

@@ -1,6 +1,6 @@
 /** Finds a place for the label of a point on an `explain` path. */
 
-import type { Box, Point } from "./layout";
+import type { Box, Point } from "./layout.ts";
 
 /** The size of the longest label. A shorter one is aligned within it. */
 const LABEL = { width: 164, height: 24 };

@@ -6,10 +6,10 @@
  * column, and one horizontal *rail* above every row of hosts. The lanes of the first column connect the rails.
  */
 
-import type { Interface } from "../api/topology";
-import type { Cluster, EndpointItem, HostItem, NetworkItem, Segment } from "../model/cluster";
-import { compareNames } from "../model/format";
-import { type Group, groupNetworks } from "../model/groups";
+import type { Interface } from "../api/topology.ts";
+import type { Cluster, EndpointItem, HostItem, NetworkItem, Segment } from "../model/cluster.ts";
+import { compareNames } from "../model/format.ts";
+import { type Group, groupNetworks } from "../model/groups.ts";
 
 /** Sizes in pixels. `styles/cards.css` and `styles/groups.css` have the same heights. */
 export const SIZE = {

@@ -1,9 +1,9 @@
 /** Projects an `explain` report onto the map. */
 
-import type { Party, Report, Step } from "../api/explain";
-import { type Label, placeLabel } from "./label";
-import { type Box, type Card, type Layout, type Point, SIZE, endpointY } from "./layout";
-import { type Port, connect, distance, toward } from "./wires";
+import type { Party, Report, Step } from "../api/explain.ts";
+import { type Label, placeLabel } from "./label.ts";
+import { type Box, type Card, type Layout, type Point, SIZE, endpointY } from "./layout.ts";
+import { type Port, connect, distance, toward } from "./wires.ts";
 
 const OUTSIDE = { height: SIZE.header, spacing: SIZE.header + 20 };
 

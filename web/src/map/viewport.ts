@@ -1,8 +1,8 @@
 /** Moves the map's viewport. It moves only after a user's action, never because the data changed. */
 
-import { useReactFlow, useStore, useStoreApi } from "@xyflow/react";
+import { useReactFlow, useReactFlowStoreApi, useViewportStore } from "@xyflow/react";
 import { useMemo } from "react";
-import type { Box } from "./layout";
+import type { Box } from "./layout.ts";
 
 export const ZOOM = { min: 0.08, max: 1.75, detail: 0.5, readable: 0.85 };
 
@@ -12,11 +12,11 @@ const NEARBY = 200;
 const duration = () => (matchMedia("(prefers-reduced-motion: reduce)").matches ? 0 : 250);
 
 /** Returns whether the map is zoomed out too far for small text. */
-export const useIsDistant = () => useStore((flow) => flow.transform[2] < ZOOM.detail);
+export const useIsDistant = () => useViewportStore((flow) => flow.transform[2] < ZOOM.detail);
 
 /** Returns whether `box` is on the screen, or close enough to it for an arrow key to move there. */
 export function useIsNearScreen(box: Box): boolean {
-  return useStore(({ transform: [x, y, zoom], width, height }) => {
+  return useViewportStore(({ transform: [x, y, zoom], width, height }) => {
     const overlaps = (start: number, size: number, limit: number) =>
       start < limit + NEARBY * zoom && start + size > -NEARBY * zoom;
     return overlaps(box.x * zoom + x, box.width * zoom, width) && overlaps(box.y * zoom + y, box.height * zoom, height);
@@ -27,10 +27,10 @@ export type Camera = ReturnType<typeof useCamera>;
 
 export function useCamera() {
   const flow = useReactFlow();
-  const store = useStoreApi();
+  const { viewportStore } = useReactFlowStoreApi();
   return useMemo(() => {
     const screen = () => {
-      const { width, height } = store.getState();
+      const { width, height } = viewportStore.getState();
       // On a wide screen, the vertical margin leaves room for a banner and for the toolbar.
       return width < 600 ? { width, height, side: 14, margin: 14 } : { width, height, side: 28, margin: 60 };
     };
@@ -79,5 +79,5 @@ export function useCamera() {
     const zoomBy = (factor: number) => void flow.zoomTo(flow.getZoom() * factor, { duration: duration() / 2 });
 
     return { fit, frame, reveal, revealElement, zoomBy };
-  }, [flow, store]);
+  }, [flow, viewportStore]);
 }

@@ -1,7 +1,7 @@
 /** Routes each group's wire along the lanes and rails of the layout. */
 
-import type { Group } from "../model/groups";
-import { type Card, type Layout, type Point, SIZE, laneX, railY, uplinkY } from "./layout";
+import type { Group } from "../model/groups.ts";
+import { type Card, type Layout, type Point, SIZE, laneX, railY, uplinkY } from "./layout.ts";
 
 const CORNER_RADIUS = 9;
 /** The distance from the left edge of a router to its cable, which is below its icon. */

@@ -1,9 +1,9 @@
 /** IP address arithmetic, and the division of a subnet into the cells of an address map. */
 
 import ipaddr from "ipaddr.js";
-import type { Subnet } from "../api/topology";
-import type { HostItem, Item, NetworkItem } from "./cluster";
-import { count } from "./format";
+import type { Subnet } from "../api/topology.ts";
+import type { HostItem, Item, NetworkItem } from "./cluster.ts";
+import { count } from "./format.ts";
 
 export interface Address {
   bits: 32 | 128;

@@ -1,8 +1,8 @@
 /** Joins the flat lists of a topology into objects that refer to each other. */
 
-import type { Endpoint, Finding, Host, Network, Service, Topology } from "../api/topology";
-import { compareNames, withoutPrefixLength } from "./format";
-import { type Health, endpointHealth, isLocked, isSilent, networkHealth } from "./health";
+import type { Endpoint, Finding, Host, Network, Service, Topology } from "../api/topology.ts";
+import { compareNames, withoutPrefixLength } from "./format.ts";
+import { type Health, endpointHealth, isLocked, isSilent, networkHealth } from "./health.ts";
 
 interface Base {
   id: string;

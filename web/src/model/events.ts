@@ -1,6 +1,6 @@
 /** Puts the daemons' events into words. */
 
-import type { HostEvent } from "../api/topology";
+import type { HostEvent } from "../api/topology.ts";
 
 /** What follows an event's subject, by object type and action. Null hides an event that only accompanies another. */
 export const PHRASES: Record<string, Record<string, string | null>> = {

@@ -1,7 +1,7 @@
 /** Describes the optional features of networks and endpoints. */
 
-import type { Bandwidth, Endpoint, Network, Policy, Reserved } from "../api/topology";
-import { bitRate, compareNames, plural } from "./format";
+import type { Bandwidth, Endpoint, Network, Policy, Reserved } from "../api/topology.ts";
+import { bitRate, compareNames, plural } from "./format.ts";
 
 /** Formats limits as in `20 Mbit/s in · 10 Mbit/s out`, or returns an empty string if there are none. */
 export function bandwidthLabel({ ingress, egress }: Bandwidth): string {

@@ -1,7 +1,7 @@
 /** Groups the networks by what carries them: one group for each LAN, and one for all overlays. */
 
-import { type Neighbors, contains, parseAddress, parseBlock } from "./addresses";
-import type { Cluster, HostItem, NetworkItem } from "./cluster";
+import { type Neighbors, contains, parseAddress, parseBlock } from "./addresses.ts";
+import type { Cluster, HostItem, NetworkItem } from "./cluster.ts";
 
 export interface Group {
   /** The ID of the first network. */

@@ -1,7 +1,7 @@
 /** Decides the health of an object, and names it. Only what a host has reported counts as healthy. */
 
-import type { Endpoint, Host, Service, Topology } from "../api/topology";
-import type { Item, NetworkItem } from "./cluster";
+import type { Endpoint, Host, Service, Topology } from "../api/topology.ts";
+import type { Item, NetworkItem } from "./cluster.ts";
 
 /** `unknown` means that the object's host has not reported, or that the object is not running. */
 export type Health = "ok" | "warning" | "down" | "unknown";

@@ -1,11 +1,11 @@
 /** Finds hosts, networks and endpoints by name, IP address, MAC address or ID. */
 
-import { contains, parseAddress, parseBlock } from "./addresses";
-import { type Item, carrierLabel, networkSummary } from "./cluster";
-import { hostAndPort } from "./destination";
-import { formatPorts } from "./features";
-import { withoutPrefixLength } from "./format";
-import { healthLabel } from "./health";
+import { contains, parseAddress, parseBlock } from "./addresses.ts";
+import { type Item, carrierLabel, networkSummary } from "./cluster.ts";
+import { hostAndPort } from "./destination.ts";
+import { formatPorts } from "./features.ts";
+import { withoutPrefixLength } from "./format.ts";
+import { healthLabel } from "./health.ts";
 
 /** Returns the values that identify an object, and those that only describe where or what it is. */
 function fields(item: Item): { own: (string | null)[]; context: (string | null | undefined)[] } {

@@ -1,6 +1,6 @@
 /** Turns the daemons' counters into rates, and keeps a short history because the daemons keep none. */
 
-import type { Counters, Sample, Stats } from "../api/stats";
+import type { Counters, Sample, Stats } from "../api/stats.ts";
 
 export const HISTORY_MS = 5 * 60_000;
 

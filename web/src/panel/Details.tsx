@@ -1,22 +1,22 @@
 /** The side panel for a selected host, network or endpoint. */
 
 import { Route } from "lucide-react";
-import type { Policy } from "../api/topology";
-import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
-import { carrierLabel, countContainers } from "../model/cluster";
-import { bandwidthLabel, formatPorts, isolationLabel, multicastLabel, reservedFor } from "../model/features";
-import { dateTime, plural } from "../model/format";
-import { healthLabel, isLocked, isSilent } from "../model/health";
-import { seriesKey } from "../model/traffic";
-import { openExplain, useHref } from "../state/route";
-import { Copyable, UnlockLink, usePaged } from "../ui/Controls";
-import { HealthBadge, HealthDot, HealthIcon, linkState } from "../ui/Health";
-import { ItemIcon, ItemLink, KIND_LABELS } from "../ui/Item";
-import { PoolUsage } from "../ui/PoolUsage";
-import { Throughput } from "../ui/Traffic";
-import { Url } from "../ui/Url";
-import { EndpointList, Events, Facts, PanelHeader, Problems, Section } from "./Sections";
-import { TrafficSection } from "./TrafficChart";
+import type { Policy } from "../api/topology.ts";
+import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster.ts";
+import { carrierLabel, countContainers } from "../model/cluster.ts";
+import { bandwidthLabel, formatPorts, isolationLabel, multicastLabel, reservedFor } from "../model/features.ts";
+import { dateTime, plural } from "../model/format.ts";
+import { healthLabel, isLocked, isSilent } from "../model/health.ts";
+import { seriesKey } from "../model/traffic.ts";
+import { openExplain, useHref } from "../state/route.ts";
+import { Copyable, UnlockLink, usePaged } from "../ui/Controls.tsx";
+import { HealthBadge, HealthDot, HealthIcon, linkState } from "../ui/Health.tsx";
+import { ItemIcon, ItemLink, KIND_LABELS } from "../ui/Item.tsx";
+import { PoolUsage } from "../ui/PoolUsage.tsx";
+import { Throughput } from "../ui/Traffic.tsx";
+import { Url } from "../ui/Url.tsx";
+import { EndpointList, Events, Facts, PanelHeader, Problems, Section } from "./Sections.tsx";
+import { TrafficSection } from "./TrafficChart.tsx";
 
 const RUNTIMES = { docker: "Docker", podman: "Podman", cni: "CNI" };
 

@@ -2,17 +2,17 @@
 
 import { ArrowUpDown, Lock, Route } from "lucide-react";
 import { type SubmitEvent, useEffect, useMemo, useRef, useState } from "react";
-import type { Cluster } from "../model/cluster";
-import { hostAndPort, isUrl, joinPort, splitPort } from "../model/destination";
-import { search } from "../model/search";
-import { showDialog } from "../state/display";
-import { clearExplain, runExplain, useCurrentExplain } from "../state/explain";
-import { type Question, openExplain } from "../state/route";
-import { IconButton, Message } from "../ui/Controls";
-import { HealthIcon } from "../ui/Health";
-import { describeItem } from "../ui/Item";
-import { ExplainReport, revealVerdict } from "./ExplainReport";
-import { PanelHeader } from "./Sections";
+import type { Cluster } from "../model/cluster.ts";
+import { hostAndPort, isUrl, joinPort, splitPort } from "../model/destination.ts";
+import { search } from "../model/search.ts";
+import { showDialog } from "../state/display.ts";
+import { clearExplain, runExplain, useCurrentExplain } from "../state/explain.ts";
+import { type Question, openExplain } from "../state/route.ts";
+import { IconButton, Message } from "../ui/Controls.tsx";
+import { HealthIcon } from "../ui/Health.tsx";
+import { describeItem } from "../ui/Item.tsx";
+import { ExplainReport, revealVerdict } from "./ExplainReport.tsx";
+import { PanelHeader } from "./Sections.tsx";
 
 const MAX_SUGGESTIONS = 12;
 

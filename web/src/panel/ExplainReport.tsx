@@ -1,13 +1,13 @@
 /** The result of `explain`: the verdict with its evidence and fix, and then every step. */
 
 import { Wrench } from "lucide-react";
-import type { AddressResult, Report, Step } from "../api/explain";
-import { decidingStep } from "../map/trace";
-import { stepTitle } from "../model/format";
-import { useExplain } from "../state/explain";
-import { Copyable, Message } from "../ui/Controls";
-import { HealthIcon, StepIcon } from "../ui/Health";
-import { Section } from "./Sections";
+import type { AddressResult, Report, Step } from "../api/explain.ts";
+import { decidingStep } from "../map/trace.ts";
+import { stepTitle } from "../model/format.ts";
+import { useExplain } from "../state/explain.ts";
+import { Copyable, Message } from "../ui/Controls.tsx";
+import { HealthIcon, StepIcon } from "../ui/Health.tsx";
+import { Section } from "./Sections.tsx";
 
 const VERDICTS = {
   reachable: { health: "ok", title: "Reachable" },

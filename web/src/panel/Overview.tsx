@@ -1,12 +1,12 @@
 /** The side panel while nothing is selected: the cluster's health, traffic and events. */
 
-import { type Cluster, countContainers } from "../model/cluster";
-import { count, plural } from "../model/format";
-import { type Health, isFailing, isSilent } from "../model/health";
-import { traffic, useLive } from "../state/live";
-import { HealthIcon } from "../ui/Health";
-import { EndpointList, Events, Problems } from "./Sections";
-import { TrafficSection } from "./TrafficChart";
+import { type Cluster, countContainers } from "../model/cluster.ts";
+import { count, plural } from "../model/format.ts";
+import { type Health, isFailing, isSilent } from "../model/health.ts";
+import { traffic, useLive } from "../state/live.ts";
+import { HealthIcon } from "../ui/Health.tsx";
+import { EndpointList, Events, Problems } from "./Sections.tsx";
+import { TrafficSection } from "./TrafficChart.tsx";
 
 const BUSIEST_ROWS = 5;
 

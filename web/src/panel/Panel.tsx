@@ -2,15 +2,15 @@
 
 import { ChevronUp, SearchX } from "lucide-react";
 import { useState } from "react";
-import type { Cluster, Item } from "../model/cluster";
-import { type Route, useRoute } from "../state/route";
-import { HealthIcon } from "../ui/Health";
-import { KIND_LABELS } from "../ui/Item";
-import { classes } from "../ui/classes";
-import { Details } from "./Details";
-import { ExplainPanel } from "./ExplainPanel";
-import { Overview, useVerdict } from "./Overview";
-import { PanelHeader } from "./Sections";
+import type { Cluster, Item } from "../model/cluster.ts";
+import { type Route, useRoute } from "../state/route.ts";
+import { HealthIcon } from "../ui/Health.tsx";
+import { KIND_LABELS } from "../ui/Item.tsx";
+import { classes } from "../ui/classes.ts";
+import { Details } from "./Details.tsx";
+import { ExplainPanel } from "./ExplainPanel.tsx";
+import { Overview, useVerdict } from "./Overview.tsx";
+import { PanelHeader } from "./Sections.tsx";
 
 interface Props {
   cluster: Cluster;

@@ -2,17 +2,17 @@
 
 import { X } from "lucide-react";
 import type { ReactNode } from "react";
-import type { HostEvent } from "../api/topology";
-import { type Cluster, type EndpointItem, type Problem, countContainers } from "../model/cluster";
-import { describeEvent } from "../model/events";
-import { count, dateTime, recentTime } from "../model/format";
-import { healthLabel } from "../model/health";
-import { useLive } from "../state/live";
-import { navigate } from "../state/route";
-import { IconButton, Message, UnlockLink, usePaged } from "../ui/Controls";
-import { HealthDot, HealthIcon } from "../ui/Health";
-import { ItemLink } from "../ui/Item";
-import { Throughput } from "../ui/Traffic";
+import type { HostEvent } from "../api/topology.ts";
+import { type Cluster, type EndpointItem, type Problem, countContainers } from "../model/cluster.ts";
+import { describeEvent } from "../model/events.ts";
+import { count, dateTime, recentTime } from "../model/format.ts";
+import { healthLabel } from "../model/health.ts";
+import { useLive } from "../state/live.ts";
+import { navigate } from "../state/route.ts";
+import { IconButton, Message, UnlockLink, usePaged } from "../ui/Controls.tsx";
+import { HealthDot, HealthIcon } from "../ui/Health.tsx";
+import { ItemLink } from "../ui/Item.tsx";
+import { Throughput } from "../ui/Traffic.tsx";
 
 interface HeaderProps {
   icon: ReactNode;

@@ -2,14 +2,14 @@
 
 import { useEffect, useRef, useState } from "react";
 import uPlot from "uplot";
-import type { Cluster, Item } from "../model/cluster";
-import { bitRate, count } from "../model/format";
-import { isSilent } from "../model/health";
-import { type Point, seriesKey } from "../model/traffic";
-import { useDisplay } from "../state/display";
-import { traffic, useLive } from "../state/live";
-import { MIN_SCALE } from "../ui/Traffic";
-import { Section } from "./Sections";
+import type { Cluster, Item } from "../model/cluster.ts";
+import { bitRate, count } from "../model/format.ts";
+import { isSilent } from "../model/health.ts";
+import { type Point, seriesKey } from "../model/traffic.ts";
+import { useDisplay } from "../state/display.ts";
+import { traffic, useLive } from "../state/live.ts";
+import { MIN_SCALE } from "../ui/Traffic.tsx";
+import { Section } from "./Sections.tsx";
 
 const HEIGHT = 124;
 const MIN_SPAN_SECONDS = 30;

@@ -1,22 +1,22 @@
 /** The frame of the page: chooses between the views and the full-page states. */
 
 import { useEffect } from "react";
-import { MapView } from "../map/MapView";
-import { type Cluster, findItem } from "../model/cluster";
-import { Panel, focusPanel } from "../panel/Panel";
-import { showDialog, useDisplay } from "../state/display";
-import { useLive } from "../state/live";
-import { useRoute, useView } from "../state/route";
-import { Dialog } from "../ui/Controls";
-import { classes } from "../ui/classes";
-import { AddressView } from "../views/AddressView";
-import { ListView } from "../views/ListView";
-import { ServicesView } from "../views/ServicesView";
-import { Header } from "./Header";
-import { Notices } from "./Notices";
-import { Loading, NoNetworks, Offline, Unlock } from "./Screens";
-import { SearchDialog } from "./SearchDialog";
-import { HelpDialog, useShortcuts } from "./Shortcuts";
+import { MapView } from "../map/MapView.tsx";
+import { type Cluster, findItem } from "../model/cluster.ts";
+import { Panel, focusPanel } from "../panel/Panel.tsx";
+import { showDialog, useDisplay } from "../state/display.ts";
+import { useLive } from "../state/live.ts";
+import { useRoute, useView } from "../state/route.ts";
+import { Dialog } from "../ui/Controls.tsx";
+import { classes } from "../ui/classes.ts";
+import { AddressView } from "../views/AddressView.tsx";
+import { ListView } from "../views/ListView.tsx";
+import { ServicesView } from "../views/ServicesView.tsx";
+import { Header } from "./Header.tsx";
+import { Notices } from "./Notices.tsx";
+import { Loading, NoNetworks, Offline, Unlock } from "./Screens.tsx";
+import { SearchDialog } from "./SearchDialog.tsx";
+import { HelpDialog, useShortcuts } from "./Shortcuts.tsx";
 
 const VIEW_COMPONENTS = { services: ServicesView, map: MapView, list: ListView, addresses: AddressView };
 

@@ -1,13 +1,13 @@
 /** The top bar, with the navigation. On a phone, the navigation moves to the bottom of the screen. */
 
 import { Globe, Grid3x3, Keyboard, List, Lock, LogOut, Moon, Network, Route, Search, Sun } from "lucide-react";
-import { signOut } from "../api/token";
-import type { Cluster } from "../model/cluster";
-import { showDialog, toggleTheme, useDisplay } from "../state/display";
-import { useLive } from "../state/live";
-import { openExplain, useHref, useView, viewsOf } from "../state/route";
-import { IconButton } from "../ui/Controls";
-import { HealthDot } from "../ui/Health";
+import { signOut } from "../api/token.ts";
+import type { Cluster } from "../model/cluster.ts";
+import { showDialog, toggleTheme, useDisplay } from "../state/display.ts";
+import { useLive } from "../state/live.ts";
+import { openExplain, useHref, useView, viewsOf } from "../state/route.ts";
+import { IconButton } from "../ui/Controls.tsx";
+import { HealthDot } from "../ui/Health.tsx";
 
 const TABS = {
   services: { label: "Services", icon: <Globe /> },

@@ -2,12 +2,12 @@
 
 import { Database, KeyRound, Lock, type LucideIcon, ServerOff, Unplug } from "lucide-react";
 import type { ReactNode } from "react";
-import { dismissRejection, useToken } from "../api/token";
-import type { Cluster } from "../model/cluster";
-import { clockTime } from "../model/format";
-import { type Health, isSilent } from "../model/health";
-import { refresh, useLive } from "../state/live";
-import { UnlockLink } from "../ui/Controls";
+import { dismissRejection, useToken } from "../api/token.ts";
+import type { Cluster } from "../model/cluster.ts";
+import { clockTime } from "../model/format.ts";
+import { type Health, isSilent } from "../model/health.ts";
+import { refresh, useLive } from "../state/live.ts";
+import { UnlockLink } from "../ui/Controls.tsx";
 
 const STORE_STATES = {
   unreachable: "The store is unreachable.",

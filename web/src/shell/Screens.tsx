@@ -2,10 +2,10 @@
 
 import { Bug, Lock, Network, Unplug } from "lucide-react";
 import { Component, type ReactNode, type SubmitEvent, useState } from "react";
-import type { ApiError } from "../api/client";
-import { offerToken, useToken } from "../api/token";
-import { refresh } from "../state/live";
-import { Copyable, Empty, Message } from "../ui/Controls";
+import type { ApiError } from "../api/client.ts";
+import { offerToken, useToken } from "../api/token.ts";
+import { refresh } from "../state/live.ts";
+import { Copyable, Empty, Message } from "../ui/Controls.tsx";
 
 export function Loading() {
   return (

@@ -2,14 +2,14 @@
 
 import { Search } from "lucide-react";
 import { type KeyboardEvent, useEffect, useMemo, useState } from "react";
-import type { Cluster, Item } from "../model/cluster";
-import { plural } from "../model/format";
-import { healthLabel } from "../model/health";
-import { search } from "../model/search";
-import { select } from "../state/route";
-import { Dialog, closeDialog } from "../ui/Controls";
-import { HealthBadge } from "../ui/Health";
-import { ItemIcon, KIND_LABELS, describeItem } from "../ui/Item";
+import type { Cluster, Item } from "../model/cluster.ts";
+import { plural } from "../model/format.ts";
+import { healthLabel } from "../model/health.ts";
+import { search } from "../model/search.ts";
+import { select } from "../state/route.ts";
+import { Dialog, closeDialog } from "../ui/Controls.tsx";
+import { HealthBadge } from "../ui/Health.tsx";
+import { ItemIcon, KIND_LABELS, describeItem } from "../ui/Item.tsx";
 
 const MAX_RESULTS = 40;
 

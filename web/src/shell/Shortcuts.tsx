@@ -2,10 +2,10 @@
 
 import { X } from "lucide-react";
 import { useEffect } from "react";
-import { focusPanel } from "../panel/Panel";
-import { showDialog, toggleTheme } from "../state/display";
-import { navigate, openExplain, useRoute } from "../state/route";
-import { Dialog, IconButton, closeDialog } from "../ui/Controls";
+import { focusPanel } from "../panel/Panel.tsx";
+import { showDialog, toggleTheme } from "../state/display.ts";
+import { navigate, openExplain, useRoute } from "../state/route.ts";
+import { Dialog, IconButton, closeDialog } from "../ui/Controls.tsx";
 
 function explainSelection() {
   const { panel } = useRoute.getState();

@@ -1,10 +1,10 @@
 /** The latest `explain` request and its result, which the panel and the map both show. */
 
 import { create } from "zustand";
-import { ApiError, postExplain } from "../api/client";
-import type { Report, Step } from "../api/explain";
-import { useLive } from "./live";
-import { type Question, useRoute } from "./route";
+import { ApiError, postExplain } from "../api/client.ts";
+import type { Report, Step } from "../api/explain.ts";
+import { useLive } from "./live.ts";
+import { type Question, useRoute } from "./route.ts";
 
 interface Explain {
   question: Question | null;

@@ -1,12 +1,12 @@
 /** Polls the server while the page is visible. A hidden page causes no work on any host. */
 
 import { create } from "zustand";
-import { ApiError, resource } from "../api/client";
-import type { Stats } from "../api/stats";
-import { acceptToken, getToken, rejectToken } from "../api/token";
-import type { Topology } from "../api/topology";
-import { type Cluster, joinTopology } from "../model/cluster";
-import { TrafficHistory } from "../model/traffic";
+import { ApiError, resource } from "../api/client.ts";
+import type { Stats } from "../api/stats.ts";
+import { acceptToken, getToken, rejectToken } from "../api/token.ts";
+import type { Topology } from "../api/topology.ts";
+import { type Cluster, joinTopology } from "../model/cluster.ts";
+import { TrafficHistory } from "../model/traffic.ts";
 
 const TOPOLOGY_INTERVAL_MS = 2000;
 const STATS_INTERVAL_MS = 3000;

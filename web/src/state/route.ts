@@ -1,10 +1,10 @@
 /** Keeps the view and the selection in the URL's fragment, as in `#/map?host=edge1`, so that each has a link. */
 
 import { create } from "zustand";
-import { offerToken } from "../api/token";
-import type { Cluster, Item } from "../model/cluster";
-import { narrowScreen } from "./display";
-import { useLive } from "./live";
+import { offerToken } from "../api/token.ts";
+import type { Cluster, Item } from "../model/cluster.ts";
+import { narrowScreen } from "./display.ts";
+import { useLive } from "./live.ts";
 
 const VIEWS = ["services", "map", "list", "addresses"] as const;
 const KINDS = ["host", "network", "endpoint"] as const;

@@ -2,7 +2,7 @@
 
 import { Check, Copy, type LucideIcon } from "lucide-react";
 import { type ReactNode, useEffect, useRef, useState } from "react";
-import { showDialog } from "../state/display";
+import { showDialog } from "../state/display.ts";
 
 export function IconButton({ icon: Icon, label, onClick }: { icon: LucideIcon; label: string; onClick: () => void }) {
   return (

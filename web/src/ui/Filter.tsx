@@ -1,5 +1,5 @@
 import { Search } from "lucide-react";
-import { navigate, useRoute } from "../state/route";
+import { navigate, useRoute } from "../state/route.ts";
 
 /** The field that filters a table. Only its first character adds an entry to the browser's history. */
 export function Filter() {

@@ -11,10 +11,10 @@ import {
   TriangleAlert,
   X,
 } from "lucide-react";
-import type { Step } from "../api/explain";
-import type { Interface, Policy } from "../api/topology";
-import { policyLabel } from "../model/features";
-import type { Health } from "../model/health";
+import type { Step } from "../api/explain.ts";
+import type { Interface, Policy } from "../api/topology.ts";
+import { policyLabel } from "../model/features.ts";
+import type { Health } from "../model/health.ts";
 
 export const HealthDot = ({ health }: { health: Health }) => <span className={`dot is-${health}`} />;
 

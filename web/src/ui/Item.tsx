@@ -2,10 +2,10 @@
 
 import { Box, Network, Server, Waypoints } from "lucide-react";
 import type { ReactNode } from "react";
-import { type Item, countContainers, networkSummary } from "../model/cluster";
-import { plural } from "../model/format";
-import { selecting, useHref } from "../state/route";
-import { classes, networkColor } from "./classes";
+import { type Item, countContainers, networkSummary } from "../model/cluster.ts";
+import { plural } from "../model/format.ts";
+import { selecting, useHref } from "../state/route.ts";
+import { classes, networkColor } from "./classes.ts";
 
 export const KIND_LABELS = { host: "Host", network: "Network", endpoint: "Container" };
 

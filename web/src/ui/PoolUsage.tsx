@@ -1,8 +1,8 @@
 import { useMemo } from "react";
-import type { Subnet } from "../api/topology";
-import { poolUsage } from "../model/addresses";
-import type { NetworkItem } from "../model/cluster";
-import { classes, networkColor } from "./classes";
+import type { Subnet } from "../api/topology.ts";
+import { poolUsage } from "../model/addresses.ts";
+import type { NetworkItem } from "../model/cluster.ts";
+import { classes, networkColor } from "./classes.ts";
 
 const NEARLY_FULL = 0.9;
 

@@ -1,7 +1,7 @@
 /** Live traffic figures. Each component subscribes by itself, so that a new sample does not render the whole page. */
 
-import { bitRate } from "../model/format";
-import { traffic, useLive } from "../state/live";
+import { bitRate } from "../model/format.ts";
+import { traffic, useLive } from "../state/live.ts";
 
 const SPARKLINE = { width: 52, height: 20, points: 20 };
 /** The smallest full scale in bytes per second, so that background noise does not look like a burst. */

@@ -1,5 +1,5 @@
-import type { NetworkItem } from "../model/cluster";
-import type { Group } from "../model/groups";
+import type { NetworkItem } from "../model/cluster.ts";
+import type { Group } from "../model/groups.ts";
 
 /** The number of `color-N` classes in `styles/theme.css`. */
 const NETWORK_COLORS = 6;

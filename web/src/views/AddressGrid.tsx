@@ -1,12 +1,12 @@
 /** The grid of an address map. It is a single tab stop, in which the arrow keys move between cells. */
 
 import { type CSSProperties, type KeyboardEvent, useState } from "react";
-import { type Block, type Cell, formatAddress, formatBlock } from "../model/addresses";
-import { type Item, countContainers } from "../model/cluster";
-import { plural } from "../model/format";
-import { useDisplay } from "../state/display";
-import { select } from "../state/route";
-import { classes } from "../ui/classes";
+import { type Block, type Cell, formatAddress, formatBlock } from "../model/addresses.ts";
+import { type Item, countContainers } from "../model/cluster.ts";
+import { plural } from "../model/format.ts";
+import { useDisplay } from "../state/display.ts";
+import { select } from "../state/route.ts";
+import { classes } from "../ui/classes.ts";
 
 interface Props {
   cells: Cell[];

@@ -2,19 +2,19 @@
 
 import { ChevronRight, Grid3x3 } from "lucide-react";
 import { useEffect, useMemo, useState } from "react";
-import type { Subnet } from "../api/topology";
-import { type Assignment, type Block, assignments, blockAround, cellsOf, contains } from "../model/addresses";
-import { countUnlisted, formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses";
-import type { Cluster, Item, NetworkItem } from "../model/cluster";
-import { count } from "../model/format";
-import { neighborsOf } from "../model/groups";
-import { navigate, useHref, useRoute } from "../state/route";
-import { Empty } from "../ui/Controls";
-import { ItemIcon, ItemLink } from "../ui/Item";
-import { PoolUsage } from "../ui/PoolUsage";
-import { networkColor } from "../ui/classes";
-import { AddressGrid } from "./AddressGrid";
-import { type Column, Table } from "./Table";
+import type { Subnet } from "../api/topology.ts";
+import { type Assignment, type Block, assignments, blockAround, cellsOf, contains } from "../model/addresses.ts";
+import { countUnlisted, formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses.ts";
+import type { Cluster, Item, NetworkItem } from "../model/cluster.ts";
+import { count } from "../model/format.ts";
+import { neighborsOf } from "../model/groups.ts";
+import { navigate, useHref, useRoute } from "../state/route.ts";
+import { Empty } from "../ui/Controls.tsx";
+import { ItemIcon, ItemLink } from "../ui/Item.tsx";
+import { PoolUsage } from "../ui/PoolUsage.tsx";
+import { networkColor } from "../ui/classes.ts";
+import { AddressGrid } from "./AddressGrid.tsx";
+import { type Column, Table } from "./Table.tsx";
 
 interface Props {
   cluster: Cluster;

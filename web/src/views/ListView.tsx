@@ -2,23 +2,23 @@
 
 import { SearchX } from "lucide-react";
 import { useDeferredValue, useMemo } from "react";
-import { parseAddress } from "../model/addresses";
-import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
-import { countContainers, networkSummary } from "../model/cluster";
-import { policyLabel } from "../model/features";
-import { count } from "../model/format";
-import { healthLabel } from "../model/health";
-import { search } from "../model/search";
-import { seriesKey } from "../model/traffic";
-import { traffic, useLive } from "../state/live";
-import { TABLES, navigate, useRoute } from "../state/route";
-import { Empty } from "../ui/Controls";
-import { Filter } from "../ui/Filter";
-import { HealthBadge, PolicyIcon } from "../ui/Health";
-import { ItemLink } from "../ui/Item";
-import { Throughput } from "../ui/Traffic";
-import { Url } from "../ui/Url";
-import { type Column, Table } from "./Table";
+import { parseAddress } from "../model/addresses.ts";
+import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster.ts";
+import { countContainers, networkSummary } from "../model/cluster.ts";
+import { policyLabel } from "../model/features.ts";
+import { count } from "../model/format.ts";
+import { healthLabel } from "../model/health.ts";
+import { search } from "../model/search.ts";
+import { seriesKey } from "../model/traffic.ts";
+import { traffic, useLive } from "../state/live.ts";
+import { TABLES, navigate, useRoute } from "../state/route.ts";
+import { Empty } from "../ui/Controls.tsx";
+import { Filter } from "../ui/Filter.tsx";
+import { HealthBadge, PolicyIcon } from "../ui/Health.tsx";
+import { ItemLink } from "../ui/Item.tsx";
+import { Throughput } from "../ui/Traffic.tsx";
+import { Url } from "../ui/Url.tsx";
+import { type Column, Table } from "./Table.tsx";
 
 const link = <T,>(title: string, itemOf: (row: T) => Item, className?: string): Column<T> => ({
   title,

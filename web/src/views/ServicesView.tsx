@@ -2,18 +2,18 @@
 
 import { SearchX } from "lucide-react";
 import { useMemo } from "react";
-import type { Service } from "../api/topology";
-import { parseAddress } from "../model/addresses";
-import { type Cluster, type Item, serviceTitle } from "../model/cluster";
-import { SERVICE_STATES } from "../model/health";
-import { search } from "../model/search";
-import { useRoute } from "../state/route";
-import { Empty } from "../ui/Controls";
-import { Filter } from "../ui/Filter";
-import { HealthBadge } from "../ui/Health";
-import { ItemLink } from "../ui/Item";
-import { Url } from "../ui/Url";
-import { type Column, Table } from "./Table";
+import type { Service } from "../api/topology.ts";
+import { parseAddress } from "../model/addresses.ts";
+import { type Cluster, type Item, serviceTitle } from "../model/cluster.ts";
+import { SERVICE_STATES } from "../model/health.ts";
+import { search } from "../model/search.ts";
+import { useRoute } from "../state/route.ts";
+import { Empty } from "../ui/Controls.tsx";
+import { Filter } from "../ui/Filter.tsx";
+import { HealthBadge } from "../ui/Health.tsx";
+import { ItemLink } from "../ui/Item.tsx";
+import { Url } from "../ui/Url.tsx";
+import { type Column, Table } from "./Table.tsx";
 
 type Row = Service & { item: Item | undefined };
 

@@ -2,10 +2,10 @@
 
 import { ArrowDown, ArrowUp } from "lucide-react";
 import { type ReactNode, useMemo } from "react";
-import type { Item } from "../model/cluster";
-import { compareNames } from "../model/format";
-import { navigate, select, useRoute } from "../state/route";
-import { usePaged } from "../ui/Controls";
+import type { Item } from "../model/cluster.ts";
+import { compareNames } from "../model/format.ts";
+import { navigate, select, useRoute } from "../state/route.ts";
+import { usePaged } from "../ui/Controls.tsx";
 
 const PAGE_ROWS = 100;
 

@@ -1,10 +1,10 @@
 /** Generates the API responses of a made-up cluster, for sizes and states that are too costly to set up for real. */
 
-import { createHash } from "node:crypto";
-import type { Party, Place, Report, Step } from "../../src/api/explain";
-import type { Counters, Stats } from "../../src/api/stats";
-import type { Endpoint, Host, Interface, Network, Topology } from "../../src/api/topology";
-import { formatAddress, parseBlock, sizeOf } from "../../src/model/addresses";
+import { hash } from "node:crypto";
+import type { Party, Place, Report, Step } from "../../src/api/explain.ts";
+import type { Counters, Stats } from "../../src/api/stats.ts";
+import type { Endpoint, Host, Interface, Network, Topology } from "../../src/api/topology.ts";
+import { formatAddress, parseBlock, sizeOf } from "../../src/model/addresses.ts";
 
 const SERVICES = ["api", "grafana", "postgres", "pihole", "redis", "worker", "mqtt", "caddy", "jellyfin", "backup"];
 const NETWORKS: (Partial<Network> & { name: string; prefixes: string[] })[] = [
@@ -14,7 +14,7 @@ const NETWORKS: (Partial<Network> & { name: string; prefixes: string[] })[] = [
   { name: "metrics", prefixes: ["10.11.0.0/22"], driver: "overlay", vni: 4097, internal: true },
 ];
 
-const idOf = (name: string) => createHash("sha256").update(name).digest("hex");
+const idOf = (name: string) => hash("sha256", name);
 
 function addressIn(prefix: string, offset: number): string {
   const block = parseBlock(prefix);

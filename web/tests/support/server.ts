@@ -1,15 +1,15 @@
 /** Serves the built page with generated data, in the same way as `trunkline web`. */
 
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import { once } from "node:events";
 import { readFile } from "node:fs/promises";
 import { type IncomingMessage, type ServerResponse, createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { basename, extname } from "node:path";
 import { json } from "node:stream/consumers";
-import type { ExplainRequest } from "../../src/api/explain";
-import type { Topology } from "../../src/api/topology";
-import { generateReport, generateStats } from "./generator";
+import type { ExplainRequest } from "../../src/api/explain.ts";
+import type { Topology } from "../../src/api/topology.ts";
+import { generateReport, generateStats } from "./generator.ts";
 
 export const TOKEN = "0123456789abcdef";
 
@@ -27,6 +27,7 @@ const TYPES: Record<string, string> = {
 
 /** A server whose public fields a test can change at any time. */
 export class GeneratedServer {
+  topology: Topology;
   /** An error status with which to answer every API request. */
   failure: number | undefined;
   /** Whether even the topology needs the token, as on an address other than loopback. */
@@ -39,7 +40,9 @@ export class GeneratedServer {
   private readonly started = Date.now();
   private readonly http = createServer((request, response) => void this.handle(request, response));
 
-  constructor(public topology: Topology) {}
+  constructor(topology: Topology) {
+    this.topology = topology;
+  }
 
   /** Starts listening on loopback, and returns the page's URL. */
   async listen(port = 0): Promise<string> {
@@ -66,7 +69,7 @@ export class GeneratedServer {
     const failure = this.failure ?? (isAllowed ? undefined : 401);
     if (failure) return response.writeHead(failure).end(JSON.stringify({ error: `status ${failure}`, hint: null }));
     const body = JSON.stringify(await this.document(name, request));
-    const etag = `"${createHash("sha1").update(body).digest("hex")}"`;
+    const etag = `"${hash("sha1", body)}"`;
     return response.writeHead(cached === etag ? 304 : 200, { ETag: etag }).end(body);
   }
 

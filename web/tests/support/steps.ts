@@ -1,7 +1,7 @@
 /** Runs the scenarios of a browser test. */
 
 import assert from "node:assert/strict";
-import type { Session } from "./browser";
+import type { Session } from "./browser.ts";
 
 /**
  * Runs one named step, and checks that the page committed no violations. On failure, saves a screenshot and ends the
