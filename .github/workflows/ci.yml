@@ -37,13 +37,6 @@ jobs:
       run: cargo xtask test --full --partition ${{ matrix.partition }}
       cache: test
 
-  oldest-rust:
-    uses: ./.github/workflows/xtask.yml
-    with:
-      rust: "1.90" # Keep this equal to `rust-version` in Cargo.toml.
-      run: cargo check --locked --workspace --all-targets --features trunkline-system-tests/system-tests
-      cache: oldest-rust
-
   # Debian's Docker is too old for the README's path, on which every service has a lease.
   current-docker:
     uses: ./.github/workflows/xtask.yml

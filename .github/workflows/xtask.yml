@@ -17,10 +17,6 @@ on:
         description: A directory to keep as the artifact `release`
         type: string
         default: ""
-      rust:
-        description: The version of Rust. This default is the only place that selects the usual one
-        type: string
-        default: 1.95.0
       timeout-minutes:
         type: number
         default: 90
@@ -33,7 +29,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.timeout-minutes }}
     container:
-      image: rust:${{ inputs.rust }}-bookworm
+      image: rust:1.100-bookworm # Keep this equal to `rust-version` in Cargo.toml.
       # The tests create namespaces, cgroups and overlays. Linux stacks only two overlays and the container's root is
       # one, so the toolchain and /tmp get their own file systems.
       options: >-
@@ -59,6 +55,10 @@ jobs:
           apt-get install -y --no-install-recommends kmod
           modprobe --dirname /runner br_netfilter
           rustup component add clippy rustfmt
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version: 26
+          package-manager-cache: false
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         if: inputs.cache != ''
         with:

@@ -33,6 +33,11 @@ pub(crate) enum Error {
          hint: on Ubuntu, allow them with `sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0`"
     )]
     NoUserNamespaces { reason: String },
+    #[error(
+        "this command needs Node.js 26 or later, with npm, because it builds or checks the web page\n\
+         hint: install it from https://nodejs.org/en/download"
+    )]
+    NoNode,
     #[error("failed to download Consul from Debian 11: {0}\nhint: try again later, or put any `consul` on PATH")]
     NoConsul(Box<Error>),
     #[error("failed to install {name}: {source}\nhint: try again later, or put `{name}` on PATH")]

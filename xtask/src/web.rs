@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::error::Error;
-use crate::setup::packages;
 use crate::{cargo, process, progress};
 
 /// Builds the page and returns its directory.
@@ -21,12 +20,12 @@ pub(crate) fn run_script(phase: &str, script: &str) -> Result<(), Error> {
     progress::phase(phase, || npm(&["run", "--silent", script]))
 }
 
-/// Installs Node.js and the npm packages, unless they are present.
+/// Installs the npm packages, unless they are present.
 pub(crate) fn install_tools() -> Result<(), Error> {
-    packages::install_node()?;
     if !has_current_modules() {
         // No dependency needs an install script, and they would often run as root.
-        progress::phase("Installing npm packages", || npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
+        let arguments = ["ci", "--engine-strict", "--ignore-scripts", "--no-audit", "--no-fund"];
+        progress::phase("Installing npm packages", || npm(&arguments))?;
     }
     Ok(())
 }
@@ -35,7 +34,6 @@ pub(crate) fn install_tools() -> Result<(), Error> {
 ///
 /// The build tools are left out, because they are not shipped, and read only this repository.
 pub(crate) fn audit() -> Result<(), Error> {
-    packages::install_node()?;
     npm(&["audit", "--package-lock-only", "--omit=dev"])
 }
 
@@ -59,6 +57,9 @@ fn has_current_modules() -> bool {
 }
 
 fn npm(arguments: &[&str]) -> Result<(), Error> {
+    if process::find("npm").is_none() {
+        return Err(Error::NoNode);
+    }
     // Some commands reserve stdout for the path of their result.
     process::run(process::command("npm").args(arguments).current_dir(source()).stdout(io::stderr()))
 }

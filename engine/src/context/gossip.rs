@@ -49,7 +49,7 @@ impl GossipSlot {
     /// the clock is set back.
     pub(crate) fn next_number(&self) -> u64 {
         let now = system::now().0;
-        let last = self.last.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(now.max(last + 1)));
+        let last = self.last.try_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(now.max(last + 1)));
         last.map_or(now, |last| now.max(last + 1))
     }
 }

@@ -45,7 +45,7 @@ impl Monitor {
 
     /// Probes the servers forever. `defaults` returns the default servers, or none if no container can use them.
     pub(crate) async fn run(&self, health: &Health, defaults: impl Fn() -> Vec<Target>) {
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             sleep(ROUND_INTERVAL).await;
 
             let mut probes = JoinSet::new();

@@ -47,7 +47,7 @@ fn child(path: &Path) -> ExitCode {
             let store = &store;
             let out = &out;
             scope.spawn(move || {
-                for i in 0.. {
+                for i in 0..usize::MAX {
                     // Write two keys so that a partially applied transaction can be detected.
                     let a = format!("a/{begin}/{thread}/{i}");
                     let b = format!("b/{begin}/{thread}/{i}");

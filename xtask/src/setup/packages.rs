@@ -80,13 +80,6 @@ pub(crate) fn install(lists: &[List]) -> Result<(), Error> {
     apt::install(&Vec::from_iter(packages))
 }
 
-/// Installs Node.js and npm unless they are on `PATH`. Their other distributions conflict with Debian's packages.
-pub(crate) fn install_node() -> Result<(), Error> {
-    let programs = [("node", "nodejs"), ("npm", "npm")];
-    let missing = programs.iter().filter(|(program, _)| process::find(program).is_none());
-    apt::install(&Vec::from_iter(missing.map(|(_, package)| *package)))
-}
-
 /// Returns whether this machine has a program, given by its name or absolute path.
 fn is_installed(program: &str) -> bool {
     if program.starts_with('/') { Path::new(program).exists() } else { process::find_packaged(program).is_some() }

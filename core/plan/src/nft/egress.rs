@@ -145,6 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::single_range_in_vec_init, reason = "each case is a list of ranges")]
     fn source_ports_avoid_taken_ports() {
         for (taken, expected) in [
             (vec![4789..=4789, 7946..=7946], 32768..=60999),

@@ -28,10 +28,10 @@ fn commits_survive_member_failure() {
     let mut mirror = Mirror::start(&*store, true);
     let load = Load::start(&store, 8);
     load.wait_for_writes(100);
-    for index in 0..3 {
-        cluster.members[index].kill9().unwrap();
+    for member in &mut cluster.members {
+        member.kill9().unwrap();
         load.wait_for_writes(100);
-        cluster.members[index].launch().unwrap();
+        member.launch().unwrap();
         load.wait_for_writes(50);
     }
     faults::stop_and_verify(&*store, load, &mut mirror);

@@ -52,14 +52,14 @@ fn commits_survive_member_failure_and_replacement() {
     let load = Load::start(&store, 8);
     load.wait_for_writes(100);
     // Fail each member in turn, to cover both the leader and the member that the client is connected to.
-    for index in 0..3 {
-        cluster.members[index].kill9().unwrap();
+    for member in &mut cluster.members {
+        member.kill9().unwrap();
         load.wait_for_writes(100);
-        cluster.members[index].launch().unwrap();
+        member.launch().unwrap();
         load.wait_for_writes(50);
-        cluster.members[index].pause().unwrap();
+        member.pause().unwrap();
         load.wait_for_writes(100);
-        cluster.members[index].resume().unwrap();
+        member.resume().unwrap();
         load.wait_for_writes(50);
     }
     cluster.replace(1, spare, &EtcdOptions::default()).unwrap();

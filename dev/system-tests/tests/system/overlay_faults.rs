@@ -85,12 +85,12 @@ fn store_member_replacement_loses_no_packets() {
     let mut etcd = underlay.etcd(3);
     let cluster = Cluster::with_net(&underlay, &etcd);
     let ping = cluster.ping(0, "c0", "10.9.0.11", 300);
-    for member in 0..3 {
-        etcd.members[member].kill9().unwrap();
-        let name = format!("during{member}");
+    for (index, member) in etcd.members.iter_mut().enumerate() {
+        member.kill9().unwrap();
+        let name = format!("during{index}");
         until!(cluster.cli(0, &format!("run -d --net net --name {name} sleep 3600")).success());
         cluster.converge("net", 3);
-        etcd.members[member].launch().unwrap();
+        member.launch().unwrap();
         cluster.ok(0, &format!("rm -f {name}"));
         cluster.converge("net", 2);
     }
@@ -326,8 +326,8 @@ fn concurrent_attaches_get_distinct_addresses() {
     assert_eq!((peer_count(0), peer_count(1), peer_count(2)), (26, 27, 27));
     drop(sandboxes);
     cluster.converge("net", 0);
-    for host in 0..3 {
-        assert!(underlay.hosts[host].links().unwrap().len() == 2);
+    for host in &underlay.hosts[..3] {
+        assert!(host.links().unwrap().len() == 2);
     }
 }
 

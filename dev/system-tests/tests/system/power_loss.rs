@@ -104,7 +104,7 @@ fn churn(fixture: &TestHost<'_>, boot: u32, done: &AtomicU32) {
     scope(|scope| {
         for (network, _) in NETWORKS {
             scope.spawn(move || {
-                for n in 0.. {
+                for n in 0..u32::MAX {
                     let sandbox = Host::new("sandbox").unwrap();
                     let name = format!("{network}-{boot}-{n}");
                     cni(&fixture.daemon, "ADD", network, &name, &sandbox);
@@ -119,7 +119,7 @@ fn churn(fixture: &TestHost<'_>, boot: u32, done: &AtomicU32) {
             });
         }
         scope.spawn(move || {
-            for n in 0.. {
+            for n in 0..u32::MAX {
                 let name = format!("net-{boot}-{n}");
                 fixture.create(&format!(
                     "-d macvlan -o parent=eth0.{} --subnet 10.8.{}.0/24 {name}",

@@ -13,8 +13,9 @@ use crate::fixtures::dual_stack::DualStackLan;
 /// Starts `web/tests/SCRIPT.ts` on `host`, from which the browser cannot reach the internet.
 fn spawn(host: &Host, script: &str, arguments: &[&str]) -> Child {
     let web = concat!(env!("CARGO_MANIFEST_DIR"), "/../../web");
-    let line = "cd \"$0\" && exec node scripts/run.js \"$@\"";
-    let mut command = host.command("sh", ["-c", line, web, script].iter().chain(arguments));
+    let script = format!("tests/{script}.ts");
+    let line = "cd \"$0\" && exec node \"$@\"";
+    let mut command = host.command("sh", ["-c", line, web, &script].iter().chain(arguments));
     // Node.js often comes from a version manager instead of a package.
     command.env("PATH", std::env::var_os("PATH").unwrap());
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
