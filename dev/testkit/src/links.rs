@@ -37,7 +37,7 @@ fn create(name: &str, kind: InfoKind, data: Option<InfoData>, extra: Vec<LinkAtt
 pub(crate) fn veth(name: &str, peer: &str, peer_namespace: RawFd, peer_mac: Option<MacAddr>) -> RouteNetlinkMessage {
     let mut far = message(0, vec![LinkAttribute::IfName(peer.to_owned()), LinkAttribute::NetNsFd(peer_namespace)]);
     far.attributes.extend(peer_mac.map(|mac| LinkAttribute::Address(mac.0.to_vec())));
-    create(name, InfoKind::Veth, Some(InfoData::Veth(InfoVeth::Peer(far))), Vec::new())
+    create(name, InfoKind::Veth, Some(InfoData::Veth(vec![InfoVeth::Peer(far)])), Vec::new())
 }
 
 /// Builds a request for a bridge. If `vlans` is set, VLAN filtering is on and new ports have no default VLAN.
@@ -85,7 +85,7 @@ pub(crate) fn port_vlans(index: u32, untagged: Option<u16>, tagged: &[u16]) -> R
     let untagged = untagged.map(|vid| (native, vid));
     let tagged = tagged.iter().map(|vid| (BridgeVlanInfoFlags::empty(), *vid));
     let vlans = untagged.into_iter().chain(tagged);
-    let vlans = vlans.map(|(flags, vid)| AfSpecBridge::VlanInfo(BridgeVlanInfo { flags, vid })).collect();
+    let vlans = vlans.map(|(flags, vid)| AfSpecBridge::VlanInfo(BridgeVlanInfo::new(flags, vid))).collect();
     let mut message = message(index, vec![LinkAttribute::AfSpecBridge(vlans)]);
     message.header.interface_family = AddressFamily::Bridge;
     RouteNetlinkMessage::SetLink(message)
@@ -100,7 +100,7 @@ pub(crate) fn address(index: u32, address: IpNet) -> RouteNetlinkMessage {
     message.attributes = vec![AddressAttribute::Local(address.addr()), AddressAttribute::Address(address.addr())];
     match address {
         IpNet::V4(net) => message.attributes.extend(broadcast(net).map(AddressAttribute::Broadcast)),
-        IpNet::V6(_) => message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad)),
+        IpNet::V6(_) => message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad)),
     }
     RouteNetlinkMessage::NewAddress(message)
 }

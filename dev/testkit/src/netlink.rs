@@ -5,7 +5,7 @@ use std::io;
 use kernel::raw::{NetlinkError, Socket};
 use netlink_packet_core::Parseable;
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkExtMask, LinkMessage};
 use parking_lot::Mutex;
 
 use crate::Error;
@@ -46,7 +46,7 @@ impl Netlink {
     pub(crate) fn link(&self, name: &str) -> Result<Option<LinkMessage>, Error> {
         let mut message = LinkMessage::default();
         message.attributes =
-            vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])];
+            vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::ExtMask(LinkExtMask::SkipStats)];
         match self.socket.lock().get(RouteNetlinkMessage::GetLink(message), read) {
             Ok(link) => Ok(link),
             Err(error) if error.errno == libc::ENODEV => Ok(None),

@@ -87,7 +87,7 @@ fn rfc3339(text: &str) -> Option<Timestamp> {
         Ok(instant) => instant,
         Err(_) => {
             let civil: jiff::civil::DateTime = text.parse().ok()?;
-            civil.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp()
+            civil.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?.timestamp()
         }
     };
     u64::try_from(instant.as_millisecond()).ok().map(Timestamp)

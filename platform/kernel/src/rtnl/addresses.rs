@@ -57,7 +57,7 @@ pub fn add(index: u32, address: IpNet, dad: bool) -> RouteNetlinkMessage {
         IpNet::V4(net) if net.prefix_len() < 31 => {
             message.attributes.push(AddressAttribute::Broadcast(net.broadcast()))
         }
-        IpNet::V6(_) if !dad => message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad)),
+        IpNet::V6(_) if !dad => message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad)),
         _ => {}
     }
     RouteNetlinkMessage::NewAddress(message)
@@ -101,6 +101,6 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<ObservedAddress> {
         // IFA_F_TEMPORARY has the value of IFA_F_SECONDARY (include/uapi/linux/if_addr.h).
         temporary: ip.is_ipv6() && message.header.flags.contains(AddressHeaderFlags::Secondary),
         tentative: message.header.flags.contains(AddressHeaderFlags::Tentative),
-        duplicate: message.header.flags.contains(AddressHeaderFlags::Dadfailed),
+        duplicate: message.header.flags.contains(AddressHeaderFlags::DadFailed),
     })
 }

@@ -118,7 +118,7 @@ fn read_in_sandbox(rtnl: &Rtnl, sandbox: &SandboxPath, link: CountedLink) -> Res
         && let Some(index) = link.index
     {
         // IFLA_IF_NETNSID is the older name of IFLA_TARGET_NETNSID.
-        let get = |socket: &mut Socket, nsid| socket.get(get_link(index, vec![LinkAttribute::IfNetnsId(nsid)]), parse);
+        let get = |socket: &mut Socket, nsid| socket.get(get_link(index, vec![LinkAttribute::IfNetNsId(nsid)]), parse);
         let found = rtnl.observer.with(|socket| match get(socket, nsid) {
             // The observer has no nsid for the sandbox yet.
             Err(error) if error.errno == libc::EINVAL => {

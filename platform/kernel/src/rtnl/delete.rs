@@ -10,10 +10,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use rustix::net::RecvFlags;
 
 use super::links::{self, RTM_DELLINK};
 use super::socket::{Messages, NetlinkError, Socket};
 use crate::Error;
+use crate::sys::netlink;
 use crate::workers::Workers;
 
 /// RTNLGRP_LINK of linux/rtnetlink.h.
@@ -72,9 +74,7 @@ pub(super) fn delete(
 /// Reads one datagram and returns whether it reports the deletion of `index`. Lost notifications (ENOBUFS) are
 /// harmless, because the response to the request follows.
 fn receive_deletion(listener: &netlink_sys::Socket, buffer: &mut Vec<u8>, index: u32) -> bool {
-    buffer.clear();
-    let Ok((_, from)) = listener.recv_from(buffer, libc::MSG_DONTWAIT) else { return false };
-    from.port_number() == 0
+    netlink::receive(listener, buffer, RecvFlags::DONTWAIT).is_ok()
         && Messages(buffer).any(|message| {
             message.message_type() == RTM_DELLINK
                 && links::read(message.payload()).is_some_and(|link| link.index == index)

@@ -2,10 +2,9 @@
 
 use std::hint::black_box;
 
-use netlink_packet_core::{NLMSG_DONE, NLMSG_ERROR};
-
 use super::socket::Messages;
 use super::{addresses, links, neighbors, peers, reach, routes, socket, watch};
+use crate::sys::netlink::{NLMSG_DONE, NLMSG_ERROR};
 
 /// Parses every message in a netlink datagram.
 pub fn datagram(bytes: &[u8]) {

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use ipnet::IpNet;
 use model::MacAddr;
 use netlink_packet_core::Parseable;
-use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
+use netlink_packet_route::nsid::{NsIdAttribute, NsIdMessage};
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -139,8 +139,8 @@ fn read_link(kind: u16, payload: &[u8]) -> Option<Link> {
 /// # Errors
 /// Fails if no netlink socket can be opened, or the kernel rejects the request.
 pub fn namespace_id(namespace: &Namespace) -> io::Result<Option<i32>> {
-    let mut message = NsidMessage::default();
-    message.attributes.push(NsidAttribute::Fd(namespace.as_fd().as_raw_fd().cast_unsigned()));
+    let mut message = NsIdMessage::default();
+    message.attributes.push(NsIdAttribute::Fd(namespace.as_fd().as_raw_fd().cast_unsigned()));
     let id = request(|socket| socket.get(RouteNetlinkMessage::GetNsId(message), watch::read_nsid))?;
     Ok(id.filter(|id| *id >= 0))
 }
@@ -173,7 +173,7 @@ pub fn route(packet: &Packet) -> io::Result<Option<Route>> {
     if packet.destination.is_ipv4() {
         message.header.flags = RouteFlags::LookupTable;
     }
-    message.attributes.push(RouteAttribute::IpProto(packet.protocol));
+    message.attributes.push(RouteAttribute::IpProtocol(packet.protocol.into()));
     if let Some((source, destination)) = packet.ports {
         message.attributes.extend([RouteAttribute::Sport(source), RouteAttribute::Dport(destination)]);
     }
@@ -251,8 +251,8 @@ fn read_rule(payload: &[u8], packet: &Packet) -> Option<Rule> {
                 is_selected &= packet.source.is_some_and(|source| covers(*base, header.src_len, source));
             }
             RuleAttribute::FwMark(mark) => is_selected &= *mark == 0,
-            RuleAttribute::Iifname(name) => is_selected &= name == "lo",
-            RuleAttribute::Oifname(_) => is_selected = false,
+            RuleAttribute::IifName(name) => is_selected &= name == "lo",
+            RuleAttribute::OifName(_) => is_selected = false,
             RuleAttribute::Priority(value) => priority = *value,
             RuleAttribute::Table(id) => table = *id,
             _ => {}
@@ -264,7 +264,7 @@ fn read_rule(payload: &[u8], packet: &Packet) -> Option<Rule> {
 
     match header.action {
         RuleAction::ToTable => Some(Rule { priority, table: Some(table) }),
-        RuleAction::Blackhole | RuleAction::Unreachable | RuleAction::Prohibit => Some(Rule { priority, table: None }),
+        RuleAction::BlackHole | RuleAction::Unreachable | RuleAction::Prohibit => Some(Rule { priority, table: None }),
         _ => None,
     }
 }

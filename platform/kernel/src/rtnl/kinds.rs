@@ -73,7 +73,7 @@ pub(super) fn veth(
     if let Some(mac) = peer.mac {
         message.attributes.push(LinkAttribute::Address(mac.0.to_vec()));
     }
-    (InfoKind::Veth, Some(InfoData::Veth(InfoVeth::Peer(message))))
+    (InfoKind::Veth, Some(InfoData::Veth(vec![InfoVeth::Peer(message)])))
 }
 
 /// Builds the IFLA_LINKINFO attribute.

@@ -8,9 +8,9 @@ use libc::{
 };
 pub(crate) use libc::{RTM_DELLINK, RTM_NEWLINK};
 use model::{BroadcastQueue, IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
-use netlink_packet_core::{DefaultNla, Emitable, NlaBuffer, NlasIterator, Parseable};
+use netlink_packet_core::{DefaultNla, NlaBuffer, Parseable};
 use netlink_packet_route::link::{
-    InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, LinkAttribute, LinkExtentMask,
+    InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, LinkAttribute, LinkExtMask,
     LinkFlags, LinkHeader, LinkInfo as Info, LinkMessage, MacVlanMode, VlanProtocol as WireProtocol,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -27,7 +27,7 @@ fn message(index: u32, attributes: Vec<LinkAttribute>) -> LinkMessage {
 }
 
 fn without_statistics() -> LinkAttribute {
-    LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])
+    LinkAttribute::ExtMask(LinkExtMask::SkipStats)
 }
 
 /// Builds a request to dump all links.
@@ -46,13 +46,9 @@ pub(crate) fn get_named(name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), without_statistics()]))
 }
 
-/// Builds a request for one link by alternative name (IFLA_ALT_IFNAME in linux/if_link.h).
+/// Builds a request for one link by alternative name.
 pub(crate) fn get_by_alt_name(name: &str) -> RouteNetlinkMessage {
-    const IFLA_ALT_IFNAME: u16 = 53;
-    let mut text = name.as_bytes().to_vec();
-    text.push(0);
-    let name = LinkAttribute::Other(DefaultNla::new(IFLA_ALT_IFNAME, text));
-    RouteNetlinkMessage::GetLink(message(0, vec![name, without_statistics()]))
+    RouteNetlinkMessage::GetLink(message(0, vec![LinkAttribute::AltIfName(name.to_owned()), without_statistics()]))
 }
 
 /// Builds a request for one link by index.
@@ -139,7 +135,7 @@ fn kind_and_data(kind: &LinkKind, queue: BroadcastQueue) -> (InfoKind, Option<In
                 data.push(InfoMacVlan::BcQueueLen(length));
             }
             if let Some(cutoff) = queue.cutoff {
-                data.push(InfoMacVlan::BcCutoff(cutoff));
+                data.push(InfoMacVlan::BcCutoff(cutoff.into()));
             }
             (InfoKind::MacVlan, Some(InfoData::MacVlan(data)))
         }
@@ -191,16 +187,14 @@ pub fn set_up(index: u32) -> RouteNetlinkMessage {
 /// Builds a request to set `IFF_ALLMULTI`.
 pub(crate) fn set_all_multicast(index: u32) -> RouteNetlinkMessage {
     let mut message = message(index, Vec::new());
-    message.header.flags = LinkFlags::Allmulti;
-    message.header.change_mask = LinkFlags::Allmulti;
+    message.header.flags = LinkFlags::AllMulti;
+    message.header.change_mask = LinkFlags::AllMulti;
     RouteNetlinkMessage::SetLink(message)
 }
 
 /// Builds a request to set `IFLA_PROTO_DOWN`, with which a macvlan link has no carrier.
 pub(crate) fn set_proto_down(index: u32, is_down: bool) -> RouteNetlinkMessage {
-    const IFLA_PROTO_DOWN: u16 = 39;
-    let attribute = LinkAttribute::Other(DefaultNla::new(IFLA_PROTO_DOWN, vec![u8::from(is_down)]));
-    RouteNetlinkMessage::SetLink(message(index, vec![attribute]))
+    RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::ProtoDown(is_down)]))
 }
 
 /// Builds a request that keeps a link from becoming `IFF_RUNNING` (Documentation/networking/operstates.rst).
@@ -251,7 +245,7 @@ pub fn delete(index: u32) -> RouteNetlinkMessage {
 /// Builds a request to delete all links with `tag` in the namespace whose nsid is `namespace`.
 pub(crate) fn delete_group(namespace: i32, tag: LinkTag) -> RouteNetlinkMessage {
     // IFLA_IF_NETNSID is the older name of IFLA_TARGET_NETNSID.
-    RouteNetlinkMessage::DelLink(message(0, vec![LinkAttribute::IfNetnsId(namespace), LinkAttribute::Group(tag.0)]))
+    RouteNetlinkMessage::DelLink(message(0, vec![LinkAttribute::IfNetNsId(namespace), LinkAttribute::Group(tag.0)]))
 }
 
 /// Parses an RTM_NEWLINK or RTM_DELLINK payload. Returns `None` for bridge port messages (AF_BRIDGE) and for wireless
@@ -280,7 +274,7 @@ pub(crate) fn read(payload: &[u8]) -> Option<LinkInfo> {
         alias: None,
     };
 
-    let attributes = payload.get(header.buffer_len()..)?;
+    let attributes = payload.get(size_of::<libc::ifinfomsg>()..)?;
     let mut has_mtu = false;
     for (kind, value) in netlink::each(attributes) {
         match kind {
@@ -326,8 +320,8 @@ fn read_kind(info: &[u8], loopback: bool) -> ObservedKind {
     known.unwrap_or(ObservedKind::Other(kind_name))
 }
 
-fn parse_data<'a, T: Parseable<NlaBuffer<&'a [u8]>>>(data: &'a [u8]) -> impl Iterator<Item = T> {
-    NlasIterator::new(data).map_while(Result::ok).filter_map(|attribute| T::parse(&attribute).ok())
+fn parse_data<'a, T: Parseable<NlaBuffer<'a>>>(data: &'a [u8]) -> impl Iterator<Item = T> {
+    netlink::buffers(data).filter_map(|attribute| T::parse(&attribute).ok())
 }
 
 fn read_macvlan(data: &[u8]) -> Option<ObservedKind> {

@@ -1,14 +1,13 @@
 //! Message framing for nfnetlink, which nftables and connection tracking share (linux/netfilter/nfnetlink.h).
 
-use std::io;
-
-use netlink_packet_core::{NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
+use netlink_packet_core::NLM_F_REQUEST;
 use netlink_sys::{Socket, SocketAddr};
+use rustix::net::RecvFlags;
 
 use super::socket;
 use super::socket::{Messages, NetlinkError};
-use crate::sys::netlink;
+use crate::sys::netlink::{self, NLMSG_DONE, NLMSG_ERROR};
 
 /// The combined length of `nlmsghdr` and `nfgenmsg` in bytes.
 const HEADER_LEN: usize = 20;
@@ -83,14 +82,9 @@ pub(super) fn send(socket: &Socket, bytes: &[u8]) -> Result<(), NetlinkError> {
 
 /// Receives one datagram.
 pub(super) fn receive(socket: &Socket) -> Result<Vec<u8>, NetlinkError> {
-    loop {
-        let mut datagram = Vec::with_capacity(MAX_DATAGRAM_BYTES);
-        match socket.recv(&mut datagram, 0) {
-            Ok(_) => return Ok(datagram),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    let mut datagram = Vec::with_capacity(MAX_DATAGRAM_BYTES);
+    netlink::receive(socket, &mut datagram, RecvFlags::empty())?;
+    Ok(datagram)
 }
 
 /// Sends a dump request or a request with NLM_F_ACK, and calls `each` with the family and attributes of every object in

@@ -7,8 +7,8 @@ pub(crate) use libc::RTM_NEWROUTE;
 use model::{NamespaceRoute, RouteSettings, RouteTarget};
 use netlink_packet_core::Parseable;
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
-    RouteVia,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteNextHopAttribute, RouteProtocol,
+    RouteScope, RouteType, RouteVia,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use plan::Route;
@@ -133,7 +133,7 @@ pub(super) fn message(index: u32, route: &Route) -> RouteMessage {
         limits.push(RouteMetric::Mtu(mtu.into()));
     }
     if let Some(advmss) = advmss {
-        limits.push(RouteMetric::Advmss(advmss.into()));
+        limits.push(RouteMetric::AdvMss(advmss.into()));
     }
     if !limits.is_empty() {
         attributes.push(RouteAttribute::Metrics(limits));
@@ -150,7 +150,7 @@ pub fn add(index: u32, route: &Route) -> RouteNetlinkMessage {
 pub(crate) fn delete(index: u32, route: &Route) -> RouteNetlinkMessage {
     let mut message = message(index, route);
     // RT_SCOPE_NOWHERE matches any scope (fib_trie.c, fib_table_delete), protocol 0 any protocol.
-    message.header.scope = RouteScope::NoWhere;
+    message.header.scope = RouteScope::Nowhere;
     message.header.protocol = RouteProtocol::Unspec;
     RouteNetlinkMessage::DelRoute(message)
 }
@@ -237,7 +237,7 @@ fn next_hops(message: &RouteMessage) -> Option<Vec<ObservedRoute>> {
         routes.push(observed(link, via));
     }
     for hop in hops {
-        routes.push(observed(hop.interface_index, gateway(&hop.attributes)));
+        routes.push(observed(hop.interface_index, hop_gateway(&hop.attributes)));
     }
     Some(routes)
 }
@@ -247,7 +247,7 @@ fn read_limits(limits: &[RouteMetric]) -> RouteSettings {
     for limit in limits {
         match limit {
             RouteMetric::Mtu(mtu) => settings.mtu = u16::try_from(*mtu).ok(),
-            RouteMetric::Advmss(size) => settings.advmss = u16::try_from(*size).ok(),
+            RouteMetric::AdvMss(size) => settings.advmss = u16::try_from(*size).ok(),
             _ => {}
         }
     }
@@ -270,10 +270,25 @@ pub(super) fn next_hop(attributes: &[RouteAttribute]) -> Option<(u32, Option<IpA
 fn gateway(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     attributes.iter().find_map(|attribute| match attribute {
         RouteAttribute::Gateway(via) => ip(via),
-        RouteAttribute::Via(RouteVia::Inet(via)) => Some((*via).into()),
-        RouteAttribute::Via(RouteVia::Inet6(via)) => Some((*via).into()),
+        RouteAttribute::Via(via) => via_ip(via),
         _ => None,
     })
+}
+
+fn hop_gateway(attributes: &[RouteNextHopAttribute]) -> Option<IpAddr> {
+    attributes.iter().find_map(|attribute| match attribute {
+        RouteNextHopAttribute::Gateway(via) => ip(via),
+        RouteNextHopAttribute::Via(via) => via_ip(via),
+        _ => None,
+    })
+}
+
+fn via_ip(via: &RouteVia) -> Option<IpAddr> {
+    match via {
+        RouteVia::Inet(ip) => Some((*ip).into()),
+        RouteVia::Inet6(ip) => Some((*ip).into()),
+        _ => None,
+    }
 }
 
 pub(super) fn ip(address: &RouteAddress) -> Option<IpAddr> {

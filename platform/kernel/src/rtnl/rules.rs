@@ -46,7 +46,7 @@ fn message(rule: &Rule) -> RuleMessage {
     ];
 
     if let Some(name) = rule.origin.interface() {
-        message.attributes.push(RuleAttribute::Iifname(name.to_owned()));
+        message.attributes.push(RuleAttribute::IifName(name.to_owned()));
     }
     if let Some(to) = rule.to {
         message.header.dst_len = to.prefix_len();
@@ -111,8 +111,8 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
             RuleAttribute::FwMark(value) => mark = Some(value),
             // The kernel omits a mark of 0.
             RuleAttribute::FwMask(_) => mark = mark.or(Some(0)),
-            RuleAttribute::Iifname(ref name) if name == plan::exposed::HOST_LINK => origin = Origin::Exposed,
-            RuleAttribute::Iifname(_) => origin = Origin::Local,
+            RuleAttribute::IifName(ref name) if name == plan::exposed::HOST_LINK => origin = Origin::Exposed,
+            RuleAttribute::IifName(_) => origin = Origin::Local,
             _ => {}
         }
     }

@@ -1,19 +1,16 @@
 use model::MacAddr;
-use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::Emitable;
 use netlink_packet_route::RouteNetlinkMessage;
 use proptest::prelude::*;
 
 use super::neighbors::Change;
 use super::{addresses, links, neighbors, peers, routes, socket};
 
-/// Serializes a message and strips its netlink header.
+/// Serializes a message without its netlink header.
 fn body(message: RouteNetlinkMessage) -> Vec<u8> {
-    let mut message: NetlinkMessage<RouteNetlinkMessage> = NetlinkMessage::from(message);
-    assert!(matches!(message.payload, NetlinkPayload::InnerMessage(_)));
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-    bytes.split_off(16)
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).unwrap();
+    bytes
 }
 
 #[test]

@@ -17,7 +17,7 @@ use libc::{RTM_DELADDR, RTM_DELNSID, RTM_DELRULE, RTM_NEWADDR, RTM_NEWNSID, RTM_
 use model::NamespaceId;
 use netlink_packet_core::Parseable;
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
+use netlink_packet_route::nsid::{NsIdAttribute, NsIdMessage};
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
@@ -217,15 +217,15 @@ pub(super) fn read_nsid(kind: u16, payload: &[u8]) -> Option<i32> {
     if !matches!(kind, RTM_NEWNSID | RTM_DELNSID) {
         return None;
     }
-    let message = NsidMessage::parse(payload).ok()?;
+    let message = NsIdMessage::parse(payload).ok()?;
     message.attributes.into_iter().find_map(|attribute| match attribute {
-        NsidAttribute::Id(nsid) => Some(nsid),
+        NsIdAttribute::Id(nsid) => Some(nsid),
         _ => None,
     })
 }
 
-fn nsid_message(attributes: Vec<NsidAttribute>) -> NsidMessage {
-    let mut message = NsidMessage::default();
+fn nsid_message(attributes: Vec<NsIdAttribute>) -> NsIdMessage {
+    let mut message = NsIdMessage::default();
     message.attributes = attributes;
     message
 }
@@ -237,10 +237,10 @@ pub(super) fn ensure_nsid(
     namespace: &Namespace,
     preferred: i32,
 ) -> Result<Option<i32>, NetlinkError> {
-    let fd = NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32);
+    let fd = NsIdAttribute::Fd(namespace.as_fd().as_raw_fd() as u32);
     // With -1, the kernel chooses a free nsid.
     for nsid in [preferred, -1] {
-        let message = nsid_message(vec![fd.clone(), NsidAttribute::Id(nsid)]);
+        let message = nsid_message(vec![fd.clone(), NsIdAttribute::Id(nsid)]);
         match socket.request(RouteNetlinkMessage::NewNsId(message), 0) {
             Ok(()) if nsid >= 0 => return Ok(Some(nsid)),
             // EEXIST means that the namespace already has an nsid or this one is taken (net_namespace.c,
@@ -261,14 +261,14 @@ pub(super) fn ensure_nsid(
 
 /// Returns whether `namespace` has an nsid in the socket's namespace. Once watched, a sandbox keeps its nsid for life.
 pub(super) fn has_nsid(socket: &mut Socket, namespace: &Namespace) -> bool {
-    let message = nsid_message(vec![NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32)]);
+    let message = nsid_message(vec![NsIdAttribute::Fd(namespace.as_fd().as_raw_fd() as u32)]);
     let nsid = socket.get(RouteNetlinkMessage::GetNsId(message), read_nsid);
     matches!(nsid, Ok(Some(0..)))
 }
 
 /// Lists all nsids in the socket's namespace.
 pub(super) fn nsids(socket: &mut Socket) -> Result<Vec<i32>, NetlinkError> {
-    socket.dump(RouteNetlinkMessage::GetNsId(NsidMessage::default()), read_nsid)
+    socket.dump(RouteNetlinkMessage::GetNsId(NsIdMessage::default()), read_nsid)
 }
 
 /// The sources that have something to read after a poll.

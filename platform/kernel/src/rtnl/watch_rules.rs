@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use libc::NETLINK_NETFILTER;
 
 use super::nft::BATCH_SEQUENCE;
 use super::notifications;
@@ -29,7 +29,7 @@ pub(super) struct RulesWatcher {
 impl RulesWatcher {
     /// Subscribes to nftables notifications in the calling thread's namespace.
     pub(super) fn listen() -> io::Result<Self> {
-        let mut socket = netlink_sys::Socket::new(NETLINK_NETFILTER)?;
+        let socket = netlink_sys::Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         notifications::filter_types(&socket, &[NEW_GENERATION])?;
         notifications::set_buffer_size(&socket, RECEIVE_BUFFER_BYTES)

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use model::{LinkName, Timestamp};
-use netlink_packet_core::ParseableParametrized;
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
@@ -17,9 +16,11 @@ use netlink_packet_wireguard::{
 use plan::wireguard::{Change, Device, PrivateKey, PublicKey};
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags};
+use wireguard_netlink_core::{NetlinkSerializable, ParseableParametrized};
 
 use super::socket::{NetlinkError, Socket};
 use crate::Error;
+use crate::sys::netlink::Request;
 
 /// How long a decrypted TCP segment may wait for the next one of its flow, in nanoseconds.
 const GRO_FLUSH_TIMEOUT: &[u8] = b"100000";
@@ -82,7 +83,7 @@ pub(super) fn set(name: &LinkName, changes: &[Change]) -> Result<(), Error> {
 fn open() -> Result<(Socket, u16), NetlinkError> {
     let mut socket = Socket::open_generic()?;
     let lookup = GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![GenlCtrlAttrs::FamilyName("wireguard".into())] };
-    let family = socket.get(GenlMessage::from_payload(lookup), |kind, payload| {
+    let family = socket.get(encode(&GenlMessage::from_payload(lookup)), |kind, payload| {
         let response = GenlMessage::<GenlCtrl>::parse_with_param(payload, kind).ok()?;
         response.payload.nlas.into_iter().find_map(|attribute| match attribute {
             GenlCtrlAttrs::FamilyId(id) => Some(id),
@@ -93,7 +94,7 @@ fn open() -> Result<(Socket, u16), NetlinkError> {
     Ok((socket, family))
 }
 
-fn request(family: u16, cmd: WireguardCmd, name: &LinkName, extra: Option<Attribute>) -> GenlMessage<WireguardMessage> {
+fn request(family: u16, cmd: WireguardCmd, name: &LinkName, extra: Option<Attribute>) -> Request {
     let mut attributes = vec![Attribute::IfName(name.to_string())];
     if let Some(extra) = extra {
         attributes.push(extra);
@@ -101,7 +102,14 @@ fn request(family: u16, cmd: WireguardCmd, name: &LinkName, extra: Option<Attrib
 
     let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
     message.set_resolved_family_id(family);
-    message
+    encode(&message)
+}
+
+/// Encodes a message of the older netlink-packet-core that WireGuard's types use, which [`Socket`] cannot send itself.
+fn encode(message: &impl NetlinkSerializable) -> Request {
+    let mut payload = vec![0; message.buffer_len()];
+    message.serialize(&mut payload);
+    Request::new(message.message_type(), payload)
 }
 
 fn attribute(change: &Change) -> Attribute {

@@ -1,9 +1,19 @@
 //! Encodes and decodes netlink attributes by number (netlink(7)), where netlink-packet-route has no type for a message,
 //! is too slow, or would reject a whole message because of one attribute that it does not expect.
 
+use std::io;
 use std::net::IpAddr;
 
-use netlink_packet_core::{NetlinkSerializable, NlasIterator};
+use netlink_packet_core::{EmitWriter, Emitable, EncodeError, NetlinkMessagePayload, NlaBuffer, append_bytes};
+use rustix::buffer::spare_capacity;
+use rustix::io::{Errno, retry_on_intr};
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::{RecvFlags, recvfrom};
+
+/// The type of an acknowledgment or an error.
+pub(crate) const NLMSG_ERROR: u16 = libc::NLMSG_ERROR as u16;
+/// The type of the message that ends a dump.
+pub(crate) const NLMSG_DONE: u16 = libc::NLMSG_DONE as u16;
 
 /// An encoded request, without its `nlmsghdr`.
 #[derive(Debug)]
@@ -26,17 +36,30 @@ impl Request {
     }
 }
 
-impl NetlinkSerializable for Request {
+impl NetlinkMessagePayload for Request {
     fn message_type(&self) -> u16 {
         self.kind
     }
+}
 
-    fn buffer_len(&self) -> usize {
-        self.payload.len()
+impl Emitable for Request {
+    fn emit_value(&self, out: &mut EmitWriter<'_>) -> Result<(), EncodeError> {
+        append_bytes(out, &self.payload);
+        Ok(())
     }
+}
 
-    fn serialize(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(&self.payload);
+/// Replaces the contents of `buffer` with the kernel's next datagram. Fails with `EMSGSIZE` if that exceeds the
+/// buffer's capacity. Unlike netlink-sys, this does not need a buffer that has been filled with zeros.
+pub(crate) fn receive(socket: &netlink_sys::Socket, buffer: &mut Vec<u8>, flags: RecvFlags) -> io::Result<()> {
+    loop {
+        buffer.clear();
+        let (kept, length, from) =
+            retry_on_intr(|| recvfrom(socket, spare_capacity(buffer), flags | RecvFlags::TRUNC))?;
+        // Ignore messages that are not from the kernel, whose port is 0.
+        if from.and_then(|from| SocketAddrNetlink::try_from(from).ok()).is_some_and(|from| from.pid() == 0) {
+            return if length > kept { Err(Errno::MSGSIZE.into()) } else { Ok(()) };
+        }
     }
 }
 
@@ -56,14 +79,22 @@ pub(crate) fn put_address(bytes: &mut Vec<u8>, kind: u16, address: IpAddr) {
     }
 }
 
+/// Returns the attributes up to the first malformed one. `NlasIterator` would reject all of them instead.
+pub(crate) fn buffers(mut attributes: &[u8]) -> impl Iterator<Item = NlaBuffer<'_>> {
+    std::iter::from_fn(move || {
+        if attributes.is_empty() {
+            // Return early, because `new` would format an error message for the normal end of input.
+            return None;
+        }
+        let attribute = NlaBuffer::new(attributes).ok()?;
+        attributes = attributes.get(usize::from(attribute.length()).next_multiple_of(4)..).unwrap_or_default();
+        Some(attribute)
+    })
+}
+
 /// Returns the type and value of each attribute, up to the first malformed one. Types have no `NLA_F_*` flags.
 pub(crate) fn each(attributes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    NlasIterator::new(attributes).map_while(|attribute| {
-        let attribute = attribute.ok()?;
-        let kind = attribute.kind();
-        let length = usize::from(attribute.length());
-        Some((kind, attribute.into_inner().get(4..length)?))
-    })
+    buffers(attributes).map(|attribute| (attribute.kind_bare(), attribute.value()))
 }
 
 /// Returns the value of the first attribute of type `kind`.

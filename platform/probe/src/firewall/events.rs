@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 
-use netlink_packet_core::{NetlinkBuffer, NlasIterator};
+use kernel::sys::netlink::find;
+use libc::NETLINK_NETFILTER;
+use netlink_packet_core::NetlinkBuffer;
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use rustix::io::Errno;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 
@@ -48,8 +49,6 @@ const IPV4_SOURCE: usize = 12;
 const IPV4_DESTINATION: usize = 16;
 const IPV6_SOURCE: usize = 8;
 const IPV6_DESTINATION: usize = 24;
-
-const ATTRIBUTE_HEADER_BYTES: usize = 4;
 
 /// A subscription to the trace events of one namespace.
 pub(crate) struct Events(Socket);
@@ -104,11 +103,11 @@ struct Packet {
 impl Events {
     /// Subscribes in the calling thread's namespace.
     pub(crate) fn subscribe() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        let socket = Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         // This fails in a user namespace. The default size still holds a probe's events.
         let _ = set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES);
-        socket.set_non_blocking(true)?;
+        socket.set_nonblocking(true)?;
         socket.add_membership(GROUP)?;
         Ok(Self(socket))
     }
@@ -118,18 +117,20 @@ impl Events {
         let mut packets = HashMap::new();
         let mut hits = Vec::<Hit>::new();
         let mut complete = true;
-        let mut datagram = Vec::with_capacity(8192);
+        let mut datagram = [0; 8192];
 
         for _ in 0..MAX_EVENTS {
-            datagram.clear();
-            match self.0.recv(&mut datagram, 0) {
-                Ok(_) => {}
+            let length = match self.0.recv(&mut datagram, 0) {
+                Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok((hits, complete)),
-                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => complete = false,
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => {
+                    complete = false;
+                    continue;
+                }
                 Err(error) => return Err(error),
-            }
+            };
 
-            let Some(new) = follow(&datagram, marker_table, &mut packets) else { continue };
+            let Some(new) = follow(&datagram[..length], marker_table, &mut packets) else { continue };
             if !hits.iter().any(|old| (old.flow, old.direction, &old.place) == (new.flow, new.direction, &new.place)) {
                 hits.push(new);
             }
@@ -140,7 +141,7 @@ impl Events {
 
 /// Records one event in `packets`, and returns the hit that it reports, if any.
 fn follow(datagram: &[u8], marker_table: &str, packets: &mut HashMap<u32, Packet>) -> Option<Hit> {
-    let message = NetlinkBuffer::new_checked(datagram).ok()?;
+    let message = NetlinkBuffer::new(datagram).ok()?;
     if message.message_type() != TRACE_MESSAGE {
         return None;
     }
@@ -223,12 +224,6 @@ fn ipv4_at(header: &[u8], offset: usize) -> Option<IpAddr> {
 fn ipv6_at(header: &[u8], offset: usize) -> Option<IpAddr> {
     let rest = header.get(offset..)?;
     rest.first_chunk::<16>().copied().map(IpAddr::from)
-}
-
-fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let attribute = NlasIterator::new(attributes).map_while(Result::ok).find(|attribute| attribute.kind() == kind)?;
-    let length = usize::from(attribute.length());
-    attribute.into_inner().get(ATTRIBUTE_HEADER_BYTES..length)
 }
 
 fn number(attributes: &[u8], kind: u16) -> Option<u32> {

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Bound;
 
 use ::redb::backends::FileBackend;
-use ::redb::{BackendError, DatabaseError, StorageBackend};
+use ::redb::{BackendError, StorageBackend};
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
@@ -27,8 +27,8 @@ pub(super) struct Preallocated {
 }
 
 impl Preallocated {
-    pub(super) fn new(file: &File) -> Result<Self, DatabaseError> {
-        Ok(Self { backend: FileBackend::new(file.try_clone()?)?, file: file.try_clone()?, len: Mutex::default() })
+    pub(super) fn new(file: &File) -> io::Result<Self> {
+        Ok(Self { backend: FileBackend::new(file.try_clone()?), file: file.try_clone()?, len: Mutex::default() })
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
 }
 
 impl StorageBackend for Preallocated {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let mut len = self.len.lock();
         match *len {
             Some(known) => Ok(known),
@@ -55,12 +55,12 @@ impl StorageBackend for Preallocated {
         }
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.backend.read(offset, out)
     }
 
     /// redb accepts a file that is longer than its header says, because a crash before a truncation also leaves one.
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if len > self.backend.len()? {
             reserve(&self.file, len)?;
         }
@@ -68,15 +68,15 @@ impl StorageBackend for Preallocated {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.backend.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.backend.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.backend.close()
     }
 

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use ::redb::backends::InMemoryBackend;
 use ::redb::{
-    Builder, Database, DatabaseError, Error as DbError, ReadableDatabase, StorageBackend, StorageError, TableError,
-    TableHandle,
+    Builder, Database, DatabaseError, Error as DbError, ReadableDatabase, ReadableTable, StorageBackend, StorageError,
+    TableError, TableHandle,
 };
 use rustix::io::Errno;
 
@@ -85,7 +85,7 @@ fn check_copy(path: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let copy = copy_to_memory(path);
-    backend.close().map_err(|error| open_error(path, &error))?;
+    backend.close().map_err(|error| open_error(path, &error.into()))?;
 
     match copy {
         Ok(copy) => match load(path, copy) {
@@ -231,7 +231,7 @@ fn existing(path: &Path) -> Result<File, Error> {
 }
 
 fn preallocated(path: &Path, file: &File) -> Result<Preallocated, Error> {
-    Preallocated::new(file).map_err(|error| database_error(path, error))
+    Preallocated::new(file).map_err(|error| open_error(path, &error))
 }
 
 /// Opens redb on `backend` and verifies every page to detect corruption early.
@@ -255,13 +255,13 @@ pub(super) fn catch_panic<T>(operation: impl FnOnce() -> T) -> Result<T, String>
 /// Validates the schema, or creates the tables if the database is empty. Returns the store's revision.
 fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
     let foreign = |reason: String| Error::Foreign { path: path.to_owned(), reason };
+    let foreign_table = |table: &str| foreign(format!("database belongs to another application (found table {table})"));
     match schema(database) {
         Ok(Some(0)) => return Err(foreign("invalid schema version 0".into())),
         Ok(Some(found)) => check_format(path.display(), found.div_ceil(2))?,
         Ok(None) => create_tables(database).map_err(|error| db_error(path, error))?,
-        Err(DbError::TableTypeMismatch { table, .. } | DbError::TableIsMultimap(table)) => {
-            return Err(foreign(format!("database belongs to another application (found table {table})")));
-        }
+        Err(DbError::TableTypeMismatch(mismatch)) => return Err(foreign_table(mismatch.table())),
+        Err(DbError::TableIsMultimap(table)) => return Err(foreign_table(&table)),
         Err(error) => return Err(db_error(path, error)),
     }
 

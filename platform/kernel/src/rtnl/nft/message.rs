@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLMSG_ERROR};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP};
 use netlink_sys::Socket;
 use plan::nft::{Entry, Family, SetChange};
 
@@ -10,6 +10,7 @@ use crate::rtnl::nfnetlink::{self, Attributes, Message};
 use crate::rtnl::socket;
 use crate::rtnl::socket::{Messages, NetlinkError};
 use crate::sys::netlink;
+use crate::sys::netlink::NLMSG_ERROR;
 
 const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;

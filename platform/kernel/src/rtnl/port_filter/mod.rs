@@ -163,12 +163,15 @@ fn load_any() -> Result<Program, Failure> {
 }
 
 fn load(layout: &layout::Layout) -> Result<Program, Failure> {
+    let own_types;
     let mut loader = EbpfLoader::new();
     // By default, aya asks for a trace of every instruction, and repeats a failed load with larger and larger buffers.
     // That can take minutes, during which containers cannot start. This level still has the reason for a rejection.
     loader.verifier_log_level(VerifierLogLevel::STATS);
     if *layout != layout::FROM_BTF {
-        loader.btf(None);
+        // aya always relocates the program, which changes nothing if the target has the program's own types.
+        own_types = aya_obj::Object::parse(OBJECT)?.btf.ok_or("no type information")?;
+        loader.btf(&own_types);
     }
     let must_exist = true;
     loader.override_global("layout", layout, must_exist).override_global("checked_priority", &CHECKED, must_exist);

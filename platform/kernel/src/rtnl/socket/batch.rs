@@ -4,12 +4,10 @@
 //! `netlink_rcv_skb`). Only the last message requests an acknowledgment, so a successful batch needs one send and one
 //! receive.
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NLMSG_ERROR};
+use netlink_packet_core::{NLM_F_ACK, NetlinkHeader};
 
 use super::{Messages, NetlinkError, Socket, acknowledgment};
-
-/// The length of `nlmsghdr`.
-const HEADER_LEN: usize = 16;
+use crate::sys::netlink::NLMSG_ERROR;
 
 impl Socket {
     /// Sends one message per item in a single datagram. `write` appends an item's body and returns its message type and
@@ -27,19 +25,11 @@ impl Socket {
         let first = self.sequence.wrapping_add(1);
         self.outgoing.clear();
         for (index, item) in items.iter().enumerate() {
-            self.sequence = self.sequence.wrapping_add(1);
             let start = self.outgoing.len();
-            self.outgoing.resize(start + HEADER_LEN, 0);
+            self.outgoing.resize(start + NetlinkHeader::LEN, 0);
             let (kind, flags) = write(item, &mut self.outgoing);
-
-            let length = (self.outgoing.len() - start) as u32;
             let last = if index + 1 == items.len() { NLM_F_ACK } else { 0 };
-            let header = &mut self.outgoing[start..start + HEADER_LEN];
-            header[..4].copy_from_slice(&length.to_ne_bytes());
-            header[4..6].copy_from_slice(&kind.to_ne_bytes());
-            header[6..8].copy_from_slice(&(NLM_F_REQUEST | flags | last).to_ne_bytes());
-            header[8..12].copy_from_slice(&self.sequence.to_ne_bytes());
-            self.outgoing.resize(self.outgoing.len().next_multiple_of(4), 0);
+            self.finish_message(start, kind, flags | last);
         }
 
         self.reserve_buffer();

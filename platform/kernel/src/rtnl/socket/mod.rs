@@ -5,16 +5,17 @@ mod batch;
 use std::io;
 use std::os::fd::AsFd;
 
+use libc::{NETLINK_GENERIC, NETLINK_ROUTE};
 use model::NamespaceId;
 use netlink_packet_core::{
-    Emitable, NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE,
-    NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkSerializable,
+    NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader,
+    NetlinkMessagePayload,
 };
 use netlink_sys::SocketAddr;
-use netlink_sys::protocols::{NETLINK_GENERIC, NETLINK_ROUTE};
+use rustix::net::RecvFlags;
 
 use crate::Error;
-use crate::sys::netlink;
+use crate::sys::netlink::{self, NLMSG_DONE, NLMSG_ERROR};
 
 /// The maximum size of a dump datagram (net/netlink/af_netlink.c, `netlink_dump`).
 const MAX_DATAGRAM_BYTES: usize = 32 * 1024;
@@ -30,9 +31,6 @@ const USER_BUDGET_BYTES: usize = 1 << 20;
 
 /// NLMSGERR_ATTR_MSG of linux/netlink.h.
 const EXTACK_MESSAGE: u16 = 1;
-
-/// The size of `struct nlmsghdr`.
-const HEADER_BYTES: usize = 16;
 
 /// The size of the errno at the start of an acknowledgment.
 const ERRNO_BYTES: usize = 4;
@@ -88,11 +86,11 @@ impl Socket {
         Self::with_protocol(NETLINK_GENERIC)
     }
 
-    fn with_protocol(protocol: isize) -> Result<Self, NetlinkError> {
+    fn with_protocol(protocol: i32) -> Result<Self, NetlinkError> {
         let inner = netlink_sys::Socket::new(protocol)?;
         inner.set_ext_ack(true)?;
         inner.set_cap_ack(true)?;
-        inner.set_netlink_get_strict_chk(true)?;
+        inner.set_netlink_strict_chk(true)?;
         Ok(Self { inner, sequence: 0, outgoing: Vec::new(), incoming: Vec::new(), broken: false, budget: None })
     }
 
@@ -104,7 +102,7 @@ impl Socket {
 
     /// Opens a raw socket subscribed to the given multicast groups.
     pub(crate) fn listening(groups: &[u32]) -> Result<netlink_sys::Socket, NetlinkError> {
-        let mut inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
+        let inner = netlink_sys::Socket::new(NETLINK_ROUTE)?;
         inner.bind_auto()?;
         for group in groups {
             inner.add_membership(*group)?;
@@ -116,31 +114,32 @@ impl Socket {
         self.broken
     }
 
-    fn write(&mut self, message: &impl NetlinkSerializable, flags: u16) {
-        self.sequence = self.sequence.wrapping_add(1);
-        let mut header = NetlinkHeader::default();
-        let begin = header.buffer_len();
-        let length = begin + message.buffer_len();
-        header.length = length as u32;
-        header.message_type = message.message_type();
-        header.flags = NLM_F_REQUEST | flags;
-        header.sequence_number = self.sequence;
-
+    fn write(&mut self, message: &impl NetlinkMessagePayload, flags: u16) -> Result<(), NetlinkError> {
         self.outgoing.clear();
-        self.outgoing.resize(length.next_multiple_of(4), 0);
-        header.emit(&mut self.outgoing);
-        message.serialize(&mut self.outgoing[begin..length]);
+        self.outgoing.resize(NetlinkHeader::LEN, 0);
+        message
+            .emit(&mut self.outgoing)
+            .map_err(|error| NetlinkError { errno: libc::EINVAL, extack: Some(error.to_string()) })?;
+        self.finish_message(0, message.message_type(), flags);
+        Ok(())
+    }
+
+    /// Fills in the header of the last outgoing message, which begins at `start`, and pads the message.
+    fn finish_message(&mut self, start: usize, kind: u16, flags: u16) {
+        self.sequence = self.sequence.wrapping_add(1);
+        let length = (self.outgoing.len() - start) as u32;
+        let header = &mut self.outgoing[start..start + NetlinkHeader::LEN];
+        header[..4].copy_from_slice(&length.to_ne_bytes());
+        header[4..6].copy_from_slice(&kind.to_ne_bytes());
+        header[6..8].copy_from_slice(&(NLM_F_REQUEST | flags).to_ne_bytes());
+        header[8..12].copy_from_slice(&self.sequence.to_ne_bytes());
+        self.outgoing.resize(self.outgoing.len().next_multiple_of(4), 0);
     }
 
     fn send(&mut self) -> Result<(), NetlinkError> {
         self.broken = true;
-        loop {
-            match self.inner.send_to(&self.outgoing, &SocketAddr::new(0, 0), 0) {
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        self.inner.send_to(&self.outgoing, &SocketAddr::new(0, 0), 0)?;
+        Ok(())
     }
 
     /// Grows the receive buffer to fit any response. This is done lazily because most sockets receive only
@@ -151,24 +150,14 @@ impl Socket {
     }
 
     fn receive(&mut self) -> Result<(), NetlinkError> {
-        loop {
-            self.incoming.clear();
-            match self.inner.recv_from(&mut self.incoming, libc::MSG_TRUNC) {
-                // Ignore messages that are not from the kernel, whose port is 0.
-                Ok((_, from)) if from.port_number() != 0 => {}
-                Ok((length, _)) if length > self.incoming.len() => return Err(NetlinkError::of(libc::EMSGSIZE)),
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        Ok(netlink::receive(&self.inner, &mut self.incoming, RecvFlags::empty())?)
     }
 
     /// Sends one request and waits for its acknowledgment.
     ///
     /// Requests are not batched, because the kernel continues a batch after a failure, and the saved system call is
     /// only 1% of the cost of a change.
-    pub fn request(&mut self, message: impl NetlinkSerializable, flags: u16) -> Result<(), NetlinkError> {
+    pub fn request(&mut self, message: impl NetlinkMessagePayload, flags: u16) -> Result<(), NetlinkError> {
         self.incoming.clear();
         self.incoming.reserve(MAX_ACK_BYTES);
         self.collect(&message, flags | NLM_F_ACK, &|_, _| None::<()>)?;
@@ -181,7 +170,7 @@ impl Socket {
     /// Fails if the kernel rejects the request, with its errno and message.
     pub fn get<T>(
         &mut self,
-        message: impl NetlinkSerializable,
+        message: impl NetlinkMessagePayload,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Option<T>, NetlinkError> {
         self.reserve_buffer();
@@ -192,7 +181,7 @@ impl Socket {
     /// Works like [`Self::get`], for objects such as qdiscs that the kernel returns only as an echoed notification.
     pub(super) fn get_echoed<T>(
         &mut self,
-        message: impl NetlinkSerializable,
+        message: impl NetlinkMessagePayload,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Option<T>, NetlinkError> {
         self.reserve_buffer();
@@ -206,7 +195,7 @@ impl Socket {
     /// Fails if the kernel rejects the request, or with `EINTR` if the table keeps changing.
     pub fn dump<T>(
         &mut self,
-        message: impl NetlinkSerializable,
+        message: impl NetlinkMessagePayload,
         read: impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<Vec<T>, NetlinkError> {
         self.reserve_buffer();
@@ -225,11 +214,11 @@ impl Socket {
 
     fn collect<T>(
         &mut self,
-        message: &impl NetlinkSerializable,
+        message: &impl NetlinkMessagePayload,
         flags: u16,
         read: &impl Fn(u16, &[u8]) -> Option<T>,
     ) -> Result<(Vec<T>, bool), NetlinkError> {
-        self.write(message, flags);
+        self.write(message, flags)?;
         self.send()?;
 
         let mut objects = Vec::new();
@@ -275,15 +264,15 @@ impl<'a> Iterator for Messages<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
-            // Return early, because `new_checked` would format an error message for the normal end of input.
+            // Return early, because `new` would format an error message for the normal end of input.
             return None;
         }
 
-        let message = NetlinkBuffer::new_checked(self.0).ok()?;
+        let message = NetlinkBuffer::new(self.0).ok()?;
         let length = (message.length() as usize).next_multiple_of(4).min(self.0.len());
         let (this, rest) = self.0.split_at(length);
         self.0 = rest;
-        NetlinkBuffer::new_checked(this).ok()
+        NetlinkBuffer::new(this).ok()
     }
 }
 
@@ -299,9 +288,10 @@ pub(super) fn acknowledgment(message: &NetlinkBuffer<&[u8]>) -> Result<(), Netli
     let request_length = if message.message_type() == NLMSG_DONE {
         0
     } else if message.flags() & NLM_F_CAPPED != 0 {
-        HEADER_BYTES
+        NetlinkHeader::LEN
     } else {
-        netlink::number_at(payload, ERRNO_BYTES).map_or(HEADER_BYTES, |length| (length as usize).next_multiple_of(4))
+        netlink::number_at(payload, ERRNO_BYTES)
+            .map_or(NetlinkHeader::LEN, |length| (length as usize).next_multiple_of(4))
     };
     let has_attributes = message.flags() & NLM_F_ACK_TLVS != 0;
     let attributes = if has_attributes { payload.get(ERRNO_BYTES + request_length..).unwrap_or_default() } else { &[] };

@@ -48,31 +48,31 @@ fn flushed(state: &AtomicU8) -> io::Result<()> {
         DYING => Some(DEAD),
         _ => None,
     };
-    let before = state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next);
+    let before = state.try_update(Ordering::SeqCst, Ordering::SeqCst, next);
     if before.is_ok() { Err(io::Error::other("the flush failed")) } else { check(state, &[FULL, DEAD]) }
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.check(&[DEAD])?;
         self.file.read(offset, out)
     }
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.check(&[FULL, DEAD])?;
         self.file.set_len(len)
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.check(&[FULL, DEAD])?;
         self.file.write(offset, data)
     }
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()?;
-        flushed(&self.state)
+        Ok(flushed(&self.state)?)
     }
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use ::redb::StorageBackend;
 use ::redb::backends::InMemoryBackend;
+use ::redb::{BackendError, StorageBackend};
 use parking_lot::Mutex;
 
 use super::{Redb, file};
@@ -25,19 +25,19 @@ struct Gated {
 }
 
 impl StorageBackend for Gate {
-    fn len(&self) -> std::io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.memory.len()
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.memory.read(offset, out)
     }
-    fn set_len(&self, len: u64) -> std::io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.memory.set_len(len)
     }
-    fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.memory.write(offset, data)
     }
-    fn sync_data(&self) -> std::io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if let Some((started_tx, release)) = &*self.0.gate.lock() {
             started_tx.send(()).unwrap();
             // An error means that the test dropped the sender to open the gate permanently.
