@@ -20,7 +20,7 @@ use crate::system;
 use crate::trust::authority::Authority;
 use crate::trust::signed::Unverified;
 
-const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_hours(6);
 /// The number of snapshots that each member keeps, which covers three days.
 const SNAPSHOTS_KEPT: usize = 12;
 /// The size above which a file cannot be a backup. A container takes a few KiB.

@@ -114,7 +114,7 @@ impl EngineConfig {
             lease_ttl: Duration::from_secs(15),
             peer_idle_timeout: Duration::from_secs(300),
             runtime_grace_period: Duration::from_secs(60),
-            address_retention: Duration::from_secs(3600),
+            address_retention: Duration::from_hours(1),
             store_startup_timeout: Duration::from_secs(20),
             store_recovery_timeout: Duration::from_secs(45),
             audit_interval: Duration::from_secs(60),

@@ -46,7 +46,7 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
     let mut renewal = Task::new("renew the certificate", Duration::from_secs(5));
     let mut search = Task::new("find the store", Duration::from_secs(5));
     let mut snapshot = Task::new("take a snapshot", Duration::from_secs(60));
-    let mut pruning = Task::new("delete expired tokens", Duration::from_secs(86_400));
+    let mut pruning = Task::new("delete expired tokens", Duration::from_hours(24));
     let mut purge = Task::new("complete the removal of a host", Duration::from_secs(2));
     let mut rebuild = Task::new("request a new copy of the store", Duration::from_secs(2));
     let mut version = Task::new("record the version of etcd", Duration::from_secs(5));

@@ -12,7 +12,7 @@ use model::{Endpoint, EndpointId, Forward, Name, Runtime};
 use crate::{Choices, Decision, Lan, Service, Skip, Target, named_ports};
 
 /// How long an address waits for a service that is being updated, as with `down`, `pull` and `up`.
-const UPDATE_TIME: Duration = Duration::from_secs(15 * 60);
+const UPDATE_TIME: Duration = Duration::from_mins(15);
 /// How long an address waits for a removed container that has no Compose project, and that the user did not choose by
 /// name. Such a container is often a finished job.
 const REPLACEMENT_TIME: Duration = Duration::from_secs(30);

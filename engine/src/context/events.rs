@@ -304,8 +304,8 @@ mod tests {
         let log = EventLog::default();
         let (_, mut subscriber) = log.subscribe(None);
         let waiting = std::thread::spawn(move || {
-            let first = subscriber.next(Duration::from_secs(3600));
-            (first, subscriber.next(Duration::from_secs(3600)))
+            let first = subscriber.next(Duration::from_hours(1));
+            (first, subscriber.next(Duration::from_hours(1)))
         });
         let asleep = || log.0.inner.lock().waiting == 1;
         while !asleep() {

@@ -165,7 +165,7 @@ fn config(run_dir: &Path, serves_docker: bool) -> EngineConfig {
     let docker_relay_lock = (!serves_docker).then(|| run_dir.join("relay"));
     let mut config = EngineConfig { docker_relay_lock, ..EngineConfig::new(run_dir) };
     // Tests trigger audits explicitly.
-    config.audit_interval = Duration::from_secs(3600);
+    config.audit_interval = Duration::from_hours(1);
     config.host.vtep = Some([192, 168, 56, 11].into());
     config
 }

@@ -23,7 +23,7 @@ const FILE_NAME: &str = "self-signed.pem";
 /// Root's default directory. `trunkline-web.service` uses it too, so a bookmark survives the move to the service.
 const SYSTEM_STATE_DIR: &str = "/var/lib/trunkline-web";
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Validity of a self-signed certificate. Apple's systems reject more than 825 days.
 const VALID_DAYS: u32 = 800;

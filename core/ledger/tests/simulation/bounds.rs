@@ -42,7 +42,7 @@ fn jobs_displace_only_each_other_and_expire() {
     }
     assert_eq!(kept(&ledger), [0, 1, 2, 3, 60, 61, 62, 63]);
 
-    ledger.handle(Duration::from_secs(9000), Input::Tick { retention: Duration::from_secs(3600) });
+    ledger.handle(Duration::from_secs(9000), Input::Tick { retention: Duration::from_hours(1) });
     assert_eq!(kept(&ledger), [0, 1, 2]);
 }
 
@@ -55,7 +55,7 @@ fn builds_of_several_minutes_are_jobs() {
     }
     run(&mut ledger, 20..64, Keep::Bounded, 600);
 
-    ledger.handle(Duration::from_secs(9000), Input::Tick { retention: Duration::from_secs(3600) });
+    ledger.handle(Duration::from_secs(9000), Input::Tick { retention: Duration::from_hours(1) });
     assert_eq!(kept(&ledger), [0]);
 }
 

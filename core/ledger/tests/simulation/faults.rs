@@ -7,7 +7,7 @@ use trunkline_ledger::{Input, Ledger, Recall};
 use crate::containers::{self, CONTAINERS, ENDPOINTS, PODMAN, Phase};
 use crate::world::{HOSTS, PLACES, World};
 
-const RETENTION: Duration = Duration::from_secs(3600);
+const RETENTION: Duration = Duration::from_hours(1);
 
 impl World {
     /// Loses the replies to all of a host's requests, which may still be committed.

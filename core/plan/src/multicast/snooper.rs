@@ -266,7 +266,7 @@ mod tests {
     fn membership_survives_a_frozen_daemon_and_a_burst_of_queries() {
         let mut fixture = Fixture::new();
         fixture.report(1, GROUP, true);
-        fixture.now += Duration::from_secs(3600);
+        fixture.now += Duration::from_hours(1);
         for _ in 0..100 {
             fixture.snooper.handle_query(fixture.now);
         }

@@ -40,7 +40,7 @@ fn fixture() -> Option<Fixture> {
     kernel.add_namespace(Path::new(&format!("/proc/{pid}/ns/net")));
     let run_dir = directory.path().join(SECRET);
     std::fs::create_dir(&run_dir).ok()?;
-    let config = EngineConfig { audit_interval: Duration::from_secs(3600), ..EngineConfig::new(&run_dir) };
+    let config = EngineConfig { audit_interval: Duration::from_hours(1), ..EngineConfig::new(&run_dir) };
     let engine = Engine::open(config, kernel, Arc::new(Redb::in_memory().ok()?)).ok()?;
     let network = format!(
         r#"{{"name": "lan", "subnets": ["10.1.0.0/24"], "options": {{"parent": "eth0"}},

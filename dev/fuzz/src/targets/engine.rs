@@ -65,7 +65,7 @@ fn start(run_dir: &Path, entries: &[(String, String)]) -> Result<(), Error> {
         // Skip keys that the store rejects, because they cannot occur in a real store.
         let _ = store.commit(Txn::new().put(key.clone(), value.clone()));
     }
-    let config = EngineConfig { audit_interval: Duration::from_secs(3600), ..EngineConfig::new(run_dir) };
+    let config = EngineConfig { audit_interval: Duration::from_hours(1), ..EngineConfig::new(run_dir) };
     let engine = Engine::open(config, kernel.clone(), Arc::new(store))?;
     let _ = (engine.networks(), engine.endpoints(), engine.sandboxes(), engine.status());
     let diagnosis = engine.diagnosis();

@@ -62,7 +62,7 @@ fn fixture() -> Option<Fixture> {
     for (name, uid) in [("a", ALICE), ("a2", ALICE), ("a3", ALICE), ("b", BOB), ("r", 0)] {
         kernel.add_user_namespace(&user_path(1, Path::new(name)), uid);
     }
-    let audit_interval = Duration::from_secs(3600);
+    let audit_interval = Duration::from_hours(1);
     let rootless = serde_json::from_str(GRANTS).ok()?;
     let config = EngineConfig { audit_interval, rootless, ..EngineConfig::new(directory.path()) };
     let engine = Engine::open(config, kernel.clone(), Arc::new(Redb::in_memory().ok()?)).ok()?;

@@ -124,7 +124,7 @@ fn commits_watches_and_leases_survive_lost_connections() {
     let etcd = EtcdServer::start().unwrap();
     let members = [0, 0].map(|tag| Member::start(&etcd, &options(), tag));
     let store = servers::open(&format!("etcd://{},{}", members[0].address, members[1].address), &options());
-    let lease = store.grant(Duration::from_secs(3600)).unwrap();
+    let lease = store.grant(Duration::from_hours(1)).unwrap();
     let mut mirror = Mirror::start(&*store, true);
 
     let load = Load::start(&store, 4);
@@ -164,7 +164,7 @@ fn client_cannot_use_the_leases_or_fences_of_others() {
     let store = member.connect(&options());
 
     for owner in [other.connect(&options()), Arc::clone(&member.store)] {
-        let lease = owner.grant(Duration::from_secs(3600)).unwrap();
+        let lease = owner.grant(Duration::from_hours(1)).unwrap();
         assert_eq!(store.keep_alive(lease), Err(Error::NoLease { lease }));
         assert_eq!(store.revoke(lease), Err(Error::NoLease { lease }));
         assert_eq!(store.commit(Txn::new().put_leased("k", "", lease)), Err(Error::NoLease { lease }));
@@ -194,7 +194,7 @@ fn client_has_limited_watches_and_writes() {
     let member = Member::start(&etcd, &options(), 0);
     let store = member.connect(&options());
     assert_eq!(store.maintenance().unwrap().check_space(), Ok(()));
-    assert!(matches!(store.grant(Duration::from_secs(86_400)), Err(Error::Denied(_))));
+    assert!(matches!(store.grant(Duration::from_hours(24)), Err(Error::Denied(_))));
 
     let mut watches: Vec<_> = (0..9).map(|_| store.watch("none/", None).unwrap()).collect();
     until!(watches.iter_mut().any(|watch| matches!(watch.try_recv(), Err(Error::Denied(_)))));

@@ -22,7 +22,7 @@ const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between conflict reports for one endpoint.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a reported conflict is remembered, so that it is not reported again.
-const REPORT_RETENTION: Duration = Duration::from_secs(3600);
+const REPORT_RETENTION: Duration = Duration::from_hours(1);
 
 impl ProbeManager {
     /// Emits an event for each new address conflict, but at most one per endpoint and minute.

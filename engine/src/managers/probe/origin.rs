@@ -24,7 +24,7 @@ use crate::{Error, schema};
 
 const KEY: &str = "hardware/";
 /// How long a daemon must run on other NICs without meeting a twin, before those count as its own.
-const SETTLING_TIME: Duration = Duration::from_secs(24 * 3600);
+const SETTLING_TIME: Duration = Duration::from_hours(24);
 
 /// The record in the local store.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -27,7 +27,7 @@ fn managed_cluster() -> Cluster {
     for n in 1..=3 {
         let host = TestHost::stopped(&format!("host{n}"), n, &cluster.server);
         host.is_managed.store(true, Ordering::SeqCst);
-        *host.lease_ttl.lock().unwrap() = Duration::from_secs(3600);
+        *host.lease_ttl.lock().unwrap() = Duration::from_hours(1);
         if n == 3 {
             *host.connection.client.lock().unwrap() = Some(id(&host));
         }

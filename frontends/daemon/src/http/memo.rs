@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn value_is_recomputed_only_after_expiry_or_a_new_version() {
         let memo = Memo::default();
-        let hour = Duration::from_secs(3600);
+        let hour = Duration::from_hours(1);
         assert_eq!(memo.get(1, || ("first", hour)), "first");
         assert_eq!(memo.get(1, || ("unused", hour)), "first");
         assert_eq!(memo.get(2, || ("second", Duration::ZERO)), "second");

@@ -6,7 +6,7 @@ use super::{assert_events, deleted, keys, put, up_to, value};
 use crate::{Error, EventKind, Store, Txn};
 
 /// A TTL long enough that no lease expires during a test.
-const LONG_TTL: Duration = Duration::from_secs(3600);
+const LONG_TTL: Duration = Duration::from_hours(1);
 
 pub(super) fn revoke(store: &dyn Store) {
     let lease = store.grant(LONG_TTL).unwrap();

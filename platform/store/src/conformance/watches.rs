@@ -118,7 +118,7 @@ pub(super) fn timeouts(store: &dyn Store) {
     assert_eq!(watch.recv_timeout(Duration::from_millis(20)).unwrap(), None);
 
     let revision = store.commit(Txn::new().put("a/b", "1")).unwrap().revision;
-    let batch = watch.recv_timeout(Duration::from_secs(3600)).unwrap().unwrap();
+    let batch = watch.recv_timeout(Duration::from_hours(1)).unwrap().unwrap();
     assert_eq!(batch.events.iter().map(|event| event.revision).collect::<Vec<_>>(), [revision]);
 
     // A timeout that overflows `Instant` must not panic.

@@ -11,7 +11,7 @@ use crate::remote::RequestError;
 use crate::{Error, LeaseId};
 
 /// The longest session TTL that Consul accepts.
-const MAX_TTL: Duration = Duration::from_secs(86_400);
+const MAX_TTL: Duration = Duration::from_hours(24);
 
 impl Consul {
     pub(super) async fn create_session(&self, server: &Server, ttl: Duration) -> Result<LeaseId, RequestError> {

@@ -76,7 +76,7 @@ impl Writer {
     }
 
     fn sleep_timeout(&self) -> Duration {
-        const MAX_SLEEP: Duration = Duration::from_secs(3600);
+        const MAX_SLEEP: Duration = Duration::from_hours(1);
         let next = self.shared.leases.next_deadline();
         let until = next.map_or(MAX_SLEEP, |at| at.saturating_duration_since(Instant::now()));
         if self.shared.database.read().writable().is_ok() { until } else { until.min(RETRY_DELAY) }

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use crate::prefix;
 
 /// Lifetime of a fence key.
-pub(crate) const FENCE_TTL: Duration = Duration::from_secs(3600);
+pub(crate) const FENCE_TTL: Duration = Duration::from_hours(1);
 
 /// The fencing state of one store client.
 #[derive(Debug)]

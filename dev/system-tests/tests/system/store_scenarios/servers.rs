@@ -82,7 +82,7 @@ impl<'h> Backend<'h> for ConsulServer<'h> {
         let deleted_at = self.index(prefix).unwrap();
         let started = Instant::now();
         while self.index(prefix).unwrap() >= deleted_at {
-            assert!(started.elapsed() < Duration::from_secs(20 * 60), "the index of {prefix} did not fall");
+            assert!(started.elapsed() < Duration::from_mins(20), "the index of {prefix} did not fall");
             sleep(Duration::from_secs(5));
         }
     }

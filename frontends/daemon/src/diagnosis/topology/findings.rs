@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn slow_checks_are_reported_as_incomplete_and_then_shared() {
         let checks = Arc::new(Checks::default());
-        let hour = Duration::from_secs(3600);
+        let hour = Duration::from_hours(1);
         let (release, released) = std::sync::mpsc::channel();
         assert!(!checks.refresh(0, hour, move || released.recv().unwrap()));
         release.send(()).unwrap();

@@ -207,7 +207,7 @@ fn store_reopens_automatically_after_disk_recovers() {
 #[test]
 fn lease_revocation_is_retried_after_write_failure() {
     let fixture = fixture();
-    let lease = fixture.store.grant(Duration::from_secs(3600)).unwrap();
+    let lease = fixture.store.grant(Duration::from_hours(1)).unwrap();
     let created = fixture.store.commit(Txn::new().put_leased("host", "", lease)).unwrap().revision;
     fixture.state.store(FULL, Ordering::SeqCst);
     fixture.store.revoke(lease).unwrap_err();

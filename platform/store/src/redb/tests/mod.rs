@@ -162,7 +162,7 @@ fn reopen_deletes_leased_keys() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
     let store = Redb::open(&path).unwrap();
-    let lease = store.grant(Duration::from_secs(3600)).unwrap();
+    let lease = store.grant(Duration::from_hours(1)).unwrap();
     let txn = Txn::new().put_leased("host/1", "", lease).put_leased("host/2", "", lease);
     let before = store.commit(txn.put("n", "")).unwrap().revision;
     store.commit(Txn::new().put("host/2", "")).unwrap();
