@@ -8,6 +8,8 @@ updates:
     ignore:
       # Later versions add 21 Unicode crates; see Cargo.toml.
       - dependency-name: idna_adapter
+      # Later versions reject some stored policies; see Cargo.toml.
+      - dependency-name: saphyr-parser
   - package-ecosystem: npm
     directory: /web
     schedule: { interval: monthly }
