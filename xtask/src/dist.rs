@@ -68,6 +68,8 @@ impl Prebuilt {
 
 /// Builds the shipped binaries and the web page, and prints their directory.
 pub(crate) fn run() -> Result<(), Error> {
+    // A missing Node.js should fail before the long compilation.
+    web::install_tools()?;
     let directory = build(Profile::Install)?;
     web::build_into(&directory)?;
     println!("{}", directory.display());

@@ -21,7 +21,7 @@ pub(crate) struct Args {
     /// Fail if the tour or the LAN demo has to do without Docker, or has to skip a chapter
     #[arg(long)]
     strict: bool,
-    /// Keep a cluster running and serve its live map to your browser; needs Node.js
+    /// Keep a cluster running and serve its live map to your browser; needs Node.js 26
     #[arg(long, conflicts_with_all = ["demo", "svg", "strict"])]
     web: bool,
     /// Open a root shell on simulated machines with Docker and Trunkline, to type your own commands
