@@ -83,11 +83,9 @@ fn inject_fault(
     }
     until("check reports no findings", || fixture.engine.gc(false).is_ok() && fixture.findings().is_empty());
     until(&format!("{case}: all records are removed"), || fixture.keys().is_empty());
-    assert_eq!(
-        (fixture.host_links(), fixture.intents()),
-        (vec!["eth0".into(), "eth1".into(), "lo".into()], 0),
-        "{case}"
-    );
+    // The store watcher may still be finishing a removal that the fault interrupted. It clears the intent last.
+    until(&format!("{case}: no operation is pending"), || fixture.intents() == 0);
+    assert_eq!(fixture.host_links(), ["eth0", "eth1", "lo"], "{case}");
 }
 
 fn inject_all_faults(fixture: impl Fn() -> TestEngine, driver: &str) {
