@@ -4,7 +4,7 @@
 //! the request therefore has one of two preliminary outcomes, which [`super::naming`] makes final:
 //!
 //! - A *provisional* network with a generated name, if one can be created.
-//! - A *tentative* binding, if a network with the same definition already has the subnet.
+//! - A *tentative* binding, if a network with the same definition has the subnet and leaves no room for another.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,8 +17,10 @@ use model::{AddressRange, ErrorCode, Network, NetworkSpec, Parent, Runtime};
 use crate::Error;
 use crate::context::Context;
 use crate::context::locks::Lock;
-use crate::docker::definition::Definition;
-use crate::docker::{binding, definition, gateway_bridge, pending_pools, pool, remove_network, runtime_names};
+use crate::docker::definition::{CHOSEN_GATEWAY, Definition};
+use crate::docker::{
+    binding, definition, gateway_bridge, pending_pools, pool, pool_owners, remove_network, runtime_names,
+};
 use crate::managers::set::Managers;
 use crate::networks::{arrival, create, default_subnet, define, local_parent};
 use crate::registry::addresses::address_space::DOCKER_HOST_LABEL;
@@ -126,8 +128,9 @@ fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
 fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
     gateway_bridge::reject_overlap(cx, &network.settings, &network.subnets)?;
     if network.settings.dhcp {
-        check_pools_unused(cx, &request.definition, Some(network))?;
+        pool_owners::check_unused(cx, &request.definition, Some(network))?;
     }
+    pool_owners::check_distinct(cx, network)?;
 
     let placeholders = request.definition.placeholders(network);
     let binding = Binding { placeholders, state, ..Binding::new(Runtime::Docker, request.id, &network.id) };
@@ -146,7 +149,7 @@ fn create(
     definition: &Definition,
     spec: &NetworkSpec,
 ) -> Result<NetworkCreated, Error> {
-    check_pools_unused(cx, definition, None)?;
+    pool_owners::check_unused(cx, definition, None)?;
     let created = create::create_network(cx, managers, spec)?;
     for warning in &created.warnings {
         tracing::warn!(network = spec.name, "{warning}");
@@ -189,6 +192,13 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
                 Err(error)
             }
         }
+        // Joining another host's network needs less than creating one, such as no store.
+        _ if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL)
+            && pool_owners::is_any_owned(cx, &request.definition) =>
+        {
+            let twin = find_twin(cx, &request.definition, error)?;
+            join(cx, request, &twin, BindingState::Tentative)
+        }
         _ => Err(error),
     }
 }
@@ -206,6 +216,7 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
         if definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED.key) {
             settings.push(ENCRYPTED.key.to_owned());
         }
+        settings.extend(definition.chosen_gateways.iter().map(|gateway| format!("{CHOSEN_GATEWAY}{gateway}")));
         *given = settings.join(" ");
     }
 
@@ -259,33 +270,6 @@ fn highest_first(subnet: IpNet) -> Vec<AddressRange> {
     // A subnet of four addresses or fewer is not divided.
     let rest = AddressRange::span(subnet.addr(), below).filter(|rest| rest.is_in(&subnet));
     rest.map_or_else(Vec::new, |rest| vec![top.into(), rest])
-}
-
-/// Fails if a network other than `joined` has one of the pools that the user specified, because address requests name
-/// only the pool.
-pub(super) fn check_pools_unused(cx: &Context, definition: &Definition, joined: Option<&Network>) -> Result<(), Error> {
-    let registry = cx.registry.lock();
-    let mut given = definition.pools.iter().filter(|pool| !definition.chosen.contains(&pool.subnet));
-    let owned = given.find_map(|pool| {
-        let pool = PoolId::new(pool.subnet, pool.range);
-        let mut others = registry.networks.values().filter(|other| joined.is_none_or(|joined| joined.id != other.id));
-        let owner = others.find(|other| pending_pools::has_pool(other, &pool))?;
-        Some((pool, &owner.name))
-    });
-    let Some((pool, network)) = owned else { return Ok(()) };
-
-    let sharing = if definition.spec.driver == "overlay" {
-        "choose another subnet"
-    } else if definition.dhcp {
-        "omit --subnet, or create that network with an --ip-range"
-    } else {
-        "to share the subnet, give each network its own --ip-range"
-    };
-    let message = format!(
-        "subnet {pool} is already used by network {network}; hint: {sharing}; to use the existing network, add -o \
-         network={network}"
-    );
-    Err(Error::Conflict(ErrorCode::SubnetOverlap, message))
 }
 
 /// Returns the network that caused `conflict`, if the runtime's network could turn out to have the same name.

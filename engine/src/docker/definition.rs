@@ -7,6 +7,7 @@ use model::{ErrorCode, Network, NetworkSpec, Parent, Settings, option};
 
 use crate::Error;
 use crate::context::Context;
+use crate::docker::pool_owners;
 use crate::networks::{define, local_parent};
 use crate::registry::addresses::pools::{PendingPool, PoolId};
 use crate::registry::runtime_networks;
@@ -14,11 +15,16 @@ use crate::registry::runtime_networks::{
     DEFAULT_POOLS_LABEL, DOCKER_IPAM_HINT, DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL,
 };
 
+/// Precedes each of [`Definition::chosen_gateways`] in [`DOCKER_PROVISIONAL_LABEL`].
+pub(super) const CHOSEN_GATEWAY: &str = "chosen-gateway=";
+
 /// The settings that a Docker network requests.
 pub(super) struct Definition {
     pub(super) spec: NetworkSpec,
     /// The subnets in `spec` that Trunkline chose. Any subnet of the same family can take the place of one.
     pub(super) chosen: Vec<IpNet>,
+    /// The gateways in `spec` that Trunkline chose. A network that is joined can have others.
+    pub(super) chosen_gateways: Vec<IpAddr>,
     /// The pools that Docker was given for the subnets.
     pub(super) pools: Vec<PoolId>,
     /// Whether a DHCP server assigns the IPv4 addresses.
@@ -39,7 +45,8 @@ impl Definition {
         for subnet in unused {
             remove_subnet(&mut spec, subnet);
         }
-        Ok(Self { spec, chosen, pools: pools.iter().map(|pool| pool.id).collect(), dhcp })
+        let chosen_gateways = pools.iter().filter_map(|pool| pool.chosen_gateway).collect();
+        Ok(Self { spec, chosen, chosen_gateways, pools: pools.iter().map(|pool| pool.id).collect(), dhcp })
     }
 
     /// Recovers the definition that a provisional network was created from.
@@ -61,9 +68,11 @@ impl Definition {
 
         let given = runtime_networks::listed_pools(&network, DOCKER_PROVISIONAL_LABEL);
         let subnets = network.subnets.iter().map(|subnet| subnet.prefix);
+        let words = network.labels.get(DOCKER_PROVISIONAL_LABEL).into_iter().flat_map(|label| label.split(' '));
         Self {
             spec: NetworkSpec { aux_addresses, labels: network.labels.clone(), ..model::update::spec_of(&network) },
             chosen: subnets.filter(|prefix| given.iter().all(|pool| pool.subnet != *prefix)).collect(),
+            chosen_gateways: words.filter_map(|word| word.strip_prefix(CHOSEN_GATEWAY)?.parse().ok()).collect(),
             pools: runtime_networks::listed_pools(&network, DEFAULT_POOLS_LABEL),
             dhcp: network.settings.dhcp,
         }
@@ -76,6 +85,18 @@ impl Definition {
     /// Returns the subnets that the user specified.
     pub(super) fn given_subnets(&self) -> impl Iterator<Item = IpNet> {
         self.subnets().filter(|subnet| !self.chosen.contains(subnet))
+    }
+
+    /// Returns the pools of the subnets that the user specified.
+    pub(super) fn given_pools(&self) -> impl Iterator<Item = PoolId> {
+        let given = self.pools.iter().filter(|pool| !self.chosen.contains(&pool.subnet));
+        given.map(|pool| PoolId::new(pool.subnet, pool.range))
+    }
+
+    /// Returns the gateways that Trunkline did not choose.
+    fn given_gateways(&self) -> impl Iterator<Item = IpAddr> {
+        let gateways = self.spec.gateways.iter().filter_map(|gateway| gateway.parse().ok());
+        gateways.filter(|gateway| !self.chosen_gateways.contains(gateway))
     }
 
     pub(super) fn uses_docker_ipam(&self) -> bool {
@@ -95,6 +116,7 @@ impl Definition {
         self.check_settings(&network.settings)?;
 
         let mut spec = NetworkSpec { name: network.name.to_string(), ..self.spec.clone() };
+        spec.gateways = self.given_gateways().map(|gateway| gateway.to_string()).collect();
         let is_open = spec.subnets.is_empty() && network.settings.driver.is_overlay();
         let mut open = network.subnets.iter().filter(|subnet| is_open && !subnet.is_ipv6()).collect::<Vec<_>>();
         for chosen in &self.chosen {
@@ -211,6 +233,13 @@ impl Definition {
         if let Some(range) = self.placeholders(network).iter().find_map(|pool| pool.range) {
             return mismatch(format!("network {name} does not have the IP range {range}; hint: omit --ip-range"));
         }
+        for pool in self.given_pools().filter(|pool| pool_owners::has_pool(network, pool)) {
+            // The subnet's own address stands for no gateway.
+            let mut gateways = self.given_gateways().filter(|it| pool.subnet.contains(it) && *it != pool.subnet.addr());
+            if let Some(gateway) = gateways.find(|gateway| !runtime_networks::is_reserved(network, *gateway)) {
+                return Err(other_gateway(network, gateway));
+            }
+        }
         if self.spec.internal && !network.settings.internal {
             return mismatch(format!("network {name} is not internal; hint: omit --internal"));
         }
@@ -225,6 +254,15 @@ impl Definition {
             .iter()
             .any(|own| own.prefix == subnet || (is_replaceable && own.is_ipv6() == subnet.addr().is_ipv6()))
     }
+}
+
+/// Returns the error for a Docker network that wants to use `network` with the gateway `address`.
+pub(super) fn other_gateway(network: &Network, address: IpAddr) -> Error {
+    let configured = network.subnet_of(address).and_then(|subnet| subnet.gateway);
+    let configured = configured.map_or_else(|| "none".into(), |gateway| gateway.to_string());
+    let message =
+        format!("the gateway of network {} is {configured}, not {address}; hint: omit --gateway", network.name);
+    Error::Invalid(ErrorCode::NetworkMismatch, message)
 }
 
 /// Removes `subnet` and its gateway from `spec`.

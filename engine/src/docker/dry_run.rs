@@ -5,8 +5,8 @@ use model::{ErrorCode, Installation, NetworkSpec, Resolved, Runtime, Subnet};
 
 use crate::Error;
 use crate::context::Context;
-use crate::docker::create_network;
 use crate::docker::definition::Definition;
+use crate::docker::{create_network, pool_owners};
 use crate::managers::set::Managers;
 use crate::networks::create;
 use crate::registry::addresses::pools::PoolId;
@@ -22,11 +22,17 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
 fn check_for_docker(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<(), Error> {
     let resolved = spec.resolve()?;
     let pools = resolved.subnets.iter().flat_map(pools_of).collect();
-    let definition = Definition { spec: spec.clone(), chosen: Vec::new(), pools, dhcp: resolved.settings.dhcp };
+    let definition = Definition {
+        spec: spec.clone(),
+        chosen: Vec::new(),
+        chosen_gateways: Vec::new(),
+        pools,
+        dhcp: resolved.settings.dhcp,
+    };
 
     cx.records.require_store(&resolved.name)?;
     definition.check_settings(&resolved.settings)?;
-    if let Err(conflict) = create_network::check_pools_unused(cx, &definition, None) {
+    if let Err(conflict) = pool_owners::check_unused(cx, &definition, None) {
         create_network::find_twin(cx, &definition, conflict)?;
     }
 

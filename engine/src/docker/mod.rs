@@ -26,6 +26,7 @@ pub(crate) mod naming;
 pub(crate) mod offer;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;
+mod pool_owners;
 pub(crate) mod recreate_link;
 pub(crate) mod remove_network;
 pub(crate) mod runtime_names;

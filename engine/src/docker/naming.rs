@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::context::locks::Lock;
 use crate::docker::definition::Definition;
-use crate::docker::{binding, create_network, remove_network, runtime_names};
+use crate::docker::{binding, create_network, pool_owners, remove_network, runtime_names};
 use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::networks::{define, local_parent};
@@ -132,7 +132,8 @@ fn is_other_lan(cx: &Context, registry: &Registry, new: &Network, owner: &Networ
     if new.settings.driver.is_overlay() || owner.settings.driver.is_overlay() {
         return false;
     }
-    if !given_pools(new).eq(given_pools(owner)) {
+    // After an update of its ranges, a network keeps the pools of its original definition.
+    if !given_pools(new).eq(given_pools(owner)) && !pool_owners::have_same_pools(new, owner) {
         return true;
     }
     if new.parent == owner.parent {
@@ -152,6 +153,11 @@ fn given_pools(network: &Network) -> impl Iterator<Item = (IpNet, &[AddressRange
 
 fn is_shared_overlay(cx: &Context, network: &Network) -> bool {
     network.settings.driver.has_stored_peers() && !cx.records.is_standalone()
+}
+
+/// Returns whether a provisional network is likely to be meant as another host's.
+fn must_wait_for_name(cx: &Context, network: &Network) -> bool {
+    is_shared_overlay(cx, network) || pool_owners::sharing_a_pool(&cx.registry.lock(), network).next().is_some()
 }
 
 fn wrong_name(network: &Network, name: &Name) -> Error {
@@ -191,13 +197,17 @@ pub(super) fn resolved_network(cx: &Context, id: &str) -> Result<Network, Error>
     let network = binding::bound_network(cx, id)?;
     let is_pending = match binding::find_binding(cx, id) {
         Some(binding) => binding.state == BindingState::Tentative,
-        None => runtime_networks::is_provisional(&network) && is_shared_overlay(cx, &network),
+        None => runtime_networks::is_provisional(&network) && must_wait_for_name(cx, &network),
     };
     if !is_pending || cx.registry.lock().runtimes.handoffs.values().any(|handoff| handoff.network == id) {
         return Ok(network);
     }
 
     cx.records.require_store(&network.name)?;
+    let name = runtime_networks::name_in_docker(&cx.registry.lock(), id, &network);
+    if let Some(name) = name {
+        decide(cx, id, &network, &name)?;
+    }
     let message = "the network cannot join other hosts yet, because its name could not be read from Docker's socket; \
                    hint: try again, check the docker_socket setting, or recreate the network with -o name=NAME";
     Err(Error::Conflict(ErrorCode::Busy, message.into()))

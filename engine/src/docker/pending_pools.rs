@@ -6,36 +6,15 @@ use std::net::IpAddr;
 use ipam::Holder;
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{FindingCode, Name, Network, NetworkSpec, Runtime, Subject};
+use model::{FindingCode, Name, Network, NetworkSpec, Subject};
 use store::Txn;
 
 use crate::context::Context;
+use crate::docker::pool_owners;
 use crate::registry::Registry;
-use crate::registry::addresses::address_space;
 use crate::registry::addresses::pools::{PendingPool, PoolId};
 use crate::schema::{PENDING_POOLS, access};
 use crate::{Error, schema, system};
-
-/// Returns whether `network` has exactly this pool.
-///
-/// Docker's pools must be unique, because its address requests identify neither the network nor the parent.
-pub(super) fn has_pool(network: &Network, id: &PoolId) -> bool {
-    network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).any(|pool| pool == *id)
-}
-
-/// Returns the ready network that owns the pool, if any.
-///
-/// A joining host can bring a network with the same pool as one of the cluster's. Each host's Docker means its own.
-pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
-    let registry = cx.registry.lock();
-    let is_used_by_docker = |network: &Network| {
-        let is_from_docker = network.labels.contains_key(&Runtime::Docker.network_label());
-        (is_from_docker && address_space::originates_from(network, cx.records.origin()))
-            || registry.runtimes.bindings.values().any(|binding| binding.network == network.id)
-    };
-    let owners = registry.ready_networks().filter(|network| has_pool(network, id));
-    owners.min_by_key(|network| !is_used_by_docker(network)).cloned()
-}
 
 /// The pools of a network that is being created. No other network gets them until this value is dropped.
 pub(super) struct TakenPools<'a> {
@@ -167,7 +146,7 @@ pub(super) fn drop_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
 pub(crate) fn load(cx: &Context) -> Result<(), Error> {
     let all: Vec<PendingPool> = schema::list(cx.local.as_ref(), PENDING_POOLS)?;
     for pool in all {
-        match network_of_pool(cx, &pool.id) {
+        match pool_owners::network_of_pool(cx, &pool.id) {
             Some(_) => delete_pool_records(cx, std::iter::once(pool.id))?,
             None => register_pool(&mut cx.registry.lock(), pool),
         }

@@ -14,7 +14,7 @@ use parking_lot::MutexGuard;
 
 use crate::context::Context;
 use crate::docker::offer::AddressRequest;
-use crate::docker::{offer, pending_pools, runtime_names};
+use crate::docker::{definition, offer, pending_pools, pool_owners, runtime_names};
 use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
 use crate::networks::arrival;
@@ -207,7 +207,7 @@ pub(crate) fn request_address(
         return Ok(id.subnet);
     }
 
-    let Some(network) = pending_pools::network_of_pool(cx, id) else {
+    let Some(network) = pool_owners::network_of_pool(cx, id) else {
         return reserve_in_pending_pool(cx, id, address, gateway);
     };
     if !gateway {
@@ -227,10 +227,7 @@ pub(crate) fn request_address(
         return cidr(address, length);
     }
 
-    let configured = configured.map_or_else(|| "none".into(), |gateway| gateway.to_string());
-    let message =
-        format!("the gateway of network {} is {configured}, not {address}; hint: omit --gateway", network.name);
-    Err(Error::Invalid(ErrorCode::NetworkMismatch, message))
+    Err(definition::other_gateway(&network, address))
 }
 
 /// Reserves `address`, or any free address in the pool, for one of the `candidates`. A container gets its previous
@@ -242,7 +239,7 @@ pub(crate) fn request_container_address(
     address: Option<IpAddr>,
     candidates: &[Container],
 ) -> Result<IpNet, Error> {
-    let Some(network) = pending_pools::network_of_pool(cx, id) else {
+    let Some(network) = pool_owners::network_of_pool(cx, id) else {
         // Only an auxiliary address precedes its network. A pending pool expires, and would then repeat its addresses.
         if address.is_none() {
             let message = format!(
@@ -269,7 +266,7 @@ pub(crate) fn request_container_address(
 
 /// Releases an address that [`request_address`] reserved.
 pub(crate) fn release_address(cx: &Context, managers: &Managers, id: &PoolId, address: IpAddr) -> Result<(), Error> {
-    if let Some(network) = pending_pools::network_of_pool(cx, id) {
+    if let Some(network) = pool_owners::network_of_pool(cx, id) {
         return if runtime_networks::is_reserved(&network, address) {
             Ok(())
         } else {

@@ -43,7 +43,8 @@ pub(crate) const DOCKER_IPAM_HINT: &str = "remove the Docker network on every ho
                                            `--ipam-driver trunkline`, which is `ipam: {driver: trunkline}` in Compose";
 
 /// The network label that is set until a Docker network's name decides whether it joins another network. Its value
-/// lists the subnets that the user specified, and `encrypted` if the user set that option.
+/// lists the subnets that the user specified, `encrypted` if the user set that option, and the gateways that the user
+/// left to Trunkline.
 pub const DOCKER_PROVISIONAL_LABEL: &str = "docker.provisional";
 
 /// The network label that lists the placeholder pools that the creating Docker network was given. They stand for the

@@ -18,7 +18,7 @@ const SUBNET: &str = "10.9.0.0/24";
 
 /// The arguments of `docker network create`. The name in `spec` is `-o name`.
 #[derive(Debug, Clone)]
-struct Create {
+pub(crate) struct Create {
     spec: NetworkSpec,
     /// The subnets to request from Trunkline's IPAM driver. `4` and `6` stand for default subnets.
     pools: &'static [&'static str],
@@ -28,7 +28,7 @@ fn overlay(pools: &'static [&'static str], options: &[(&str, &str)]) -> Create {
     Create { spec: spec("overlay", "", &[], options), pools }
 }
 
-fn macvlan(pools: &'static [&'static str], options: &[(&str, &str)]) -> Create {
+pub(crate) fn macvlan(pools: &'static [&'static str], options: &[(&str, &str)]) -> Create {
     Create { spec: spec("macvlan", "", &[], &[&[("parent", "eth0")], options].concat()), pools }
 }
 
@@ -44,39 +44,61 @@ impl Create {
         self
     }
 
+    pub(crate) fn with_gateway(mut self, gateway: &str) -> Self {
+        self.spec.gateways.push(gateway.into());
+        self
+    }
+
+    pub(crate) fn with_aux_address(mut self, address: &str) -> Self {
+        self.spec.aux_addresses.insert("device".into(), address.into());
+        self
+    }
+
     /// Sends the requests that create a Docker network, whose ID is the host's name.
-    fn send(&self, host: &TestHost) -> Result<(), Error> {
+    pub(crate) fn send(&self, host: &TestHost) -> Result<(), Error> {
+        self.send_as(host, &host.name, None)
+    }
+
+    /// Sends the requests that create the Docker network `id`. `existing` is `-o network`.
+    pub(crate) fn send_as(&self, host: &TestHost, id: &str, existing: Option<&str>) -> Result<(), Error> {
         let engine = host.engine();
         let mut spec = self.spec.clone();
         let mut pools = Vec::new();
         for pool in self.pools {
             let subnet = pool.contains('/').then(|| (*pool).to_owned());
             let pool = engine.request_pool(&PoolRequest { subnet, ipv6: *pool == "6", ..PoolRequest::default() })?.id;
-            spec.gateways.push(engine.request_address(&pool, None, true)?.addr().to_string());
+            let named = self.spec.gateways.first().map(|gateway| gateway.parse().unwrap());
+            let gateway = engine.request_address(&pool, named, true)?.addr();
+            if named.is_none() {
+                spec.gateways.push(gateway.to_string());
+            }
+            for address in self.spec.aux_addresses.values() {
+                engine.request_address(&pool, address.parse().ok(), false)?;
+            }
             spec.subnets.push(pool.subnet.to_string());
             pools.push(pool);
         }
         spec.labels.extend(spec.name.is_empty().then(|| (DOCKER_PROVISIONAL_LABEL.into(), String::new())));
-        let bound = engine.bind_network(&RuntimeNetwork { id: host.name.clone(), existing: None, spec });
+        let bound = engine.bind_network(&RuntimeNetwork { id: id.into(), existing: existing.map(Into::into), spec });
         bound.map(drop).inspect_err(|_| pools.iter().for_each(|pool| engine.release_pool(pool).unwrap()))
     }
 
     /// Creates a Docker network and reports its name.
-    fn run(&self, host: &TestHost, name: &str) -> Result<(), Error> {
+    pub(crate) fn run(&self, host: &TestHost, name: &str) -> Result<(), Error> {
         self.send(host)?;
         host.engine().name_network(&host.name, &Container::field(name).unwrap())
     }
 }
 
-fn start_container(host: &TestHost) -> Result<model::EndpointInterface, Error> {
+pub(crate) fn start_container(host: &TestHost) -> Result<model::EndpointInterface, Error> {
     host.engine().create_endpoint(&host.name, &host.name, &RuntimeEndpoint::default())
 }
 
-fn down(host: &TestHost) {
+pub(crate) fn down(host: &TestHost) {
     host.engine().unbind_network(&host.name).unwrap();
 }
 
-fn stored_names(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn stored_names(cluster: &Cluster) -> Vec<String> {
     let keys = cluster.server.keys();
     keys.iter().filter_map(|key| Some(key.strip_prefix("network-name/")?.trim_end_matches('/').to_owned())).collect()
 }

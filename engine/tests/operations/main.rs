@@ -59,6 +59,7 @@ mod repeated_addresses;
 mod route_export;
 mod runtime_plugins;
 mod several_addresses;
+mod shared_pools;
 mod stable_addresses;
 mod sticky_addresses;
 mod stopgaps;

@@ -1,0 +1,102 @@
+//! Decides which network one of Docker's pools stands for.
+//!
+//! Docker's address requests name only the pool, so the networks of one Docker must have different pools. Those of two
+//! hosts need not: each host can have a LAN network of its own on the same subnet, and its Docker then means that one.
+
+use model::{ErrorCode, Network, Runtime};
+
+use crate::Error;
+use crate::context::Context;
+use crate::docker::definition::Definition;
+use crate::registry::Registry;
+use crate::registry::addresses::address_space;
+use crate::registry::addresses::pools::PoolId;
+
+fn pools_of(network: &Network) -> impl Iterator<Item = PoolId> {
+    network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet))
+}
+
+/// Returns whether `network` has exactly this pool.
+pub(super) fn has_pool(network: &Network, id: &PoolId) -> bool {
+    pools_of(network).any(|pool| pool == *id)
+}
+
+/// Returns whether Docker would name the same pools for both networks.
+pub(super) fn have_same_pools(one: &Network, other: &Network) -> bool {
+    pools_of(one).next().is_some() && pools_of(one).eq(pools_of(other))
+}
+
+/// Returns the other networks that have one of the pools of `network`.
+pub(super) fn sharing_a_pool<'a>(registry: &'a Registry, network: &'a Network) -> impl Iterator<Item = &'a Network> {
+    let others = registry.networks.values().filter(|other| other.id != network.id);
+    others.filter(|other| pools_of(network).any(|pool| has_pool(other, &pool)))
+}
+
+fn is_used_by_docker(cx: &Context, registry: &Registry, network: &Network) -> bool {
+    let is_from_docker = network.labels.contains_key(&Runtime::Docker.network_label());
+    (is_from_docker && address_space::originates_from(network, cx.records.origin()))
+        || registry.runtimes.bindings.values().any(|binding| binding.network == network.id)
+}
+
+/// Returns whether `network` is another host's LAN network, which leaves its pools free for this host's Docker.
+fn is_elsewhere(cx: &Context, registry: &Registry, network: &Network) -> bool {
+    !network.settings.driver.is_overlay()
+        && !address_space::originates_from(network, cx.records.origin())
+        && !is_used_by_docker(cx, registry, network)
+}
+
+/// Returns the ready network that this host's Docker means by the pool, if any.
+pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
+    let registry = cx.registry.lock();
+    let mut owners: Vec<&Network> = registry.ready_networks().filter(|network| has_pool(network, id)).collect();
+
+    // A network that Docker is creating may have other reserved addresses than another host's.
+    if registry.runtimes.pools.contains_key(&id.to_string()) {
+        owners.retain(|network| !is_elsewhere(cx, &registry, network));
+    }
+    owners.into_iter().min_by_key(|network| !is_used_by_docker(cx, &registry, network)).cloned()
+}
+
+/// Returns whether any network has one of the pools that the user specified.
+pub(super) fn is_any_owned(cx: &Context, definition: &Definition) -> bool {
+    let registry = cx.registry.lock();
+    definition.given_pools().any(|pool| registry.networks.values().any(|network| has_pool(network, &pool)))
+}
+
+/// Fails if one of the pools that the user specified would also stand for a network other than `joined`.
+pub(super) fn check_unused(cx: &Context, definition: &Definition, joined: Option<&Network>) -> Result<(), Error> {
+    let registry = cx.registry.lock();
+    let mut others: Vec<&Network> = registry.networks.values().collect();
+    others.retain(|other| joined.is_none_or(|joined| joined.id != other.id) && !is_elsewhere(cx, &registry, other));
+
+    for pool in definition.given_pools() {
+        let Some(Network { name, .. }) = others.iter().find(|other| has_pool(other, &pool)) else { continue };
+        let sharing = if definition.spec.driver == "overlay" {
+            "choose another subnet"
+        } else if definition.dhcp {
+            "omit --subnet, or create that network with an --ip-range"
+        } else {
+            "to share the subnet, give each network its own --ip-range"
+        };
+        let message = format!(
+            "subnet {pool} is already used by network {name}; hint: {sharing}; to use the existing network, add -o \
+             network={name}"
+        );
+        return Err(Error::Conflict(ErrorCode::SubnetOverlap, message));
+    }
+    Ok(())
+}
+
+/// Fails if this host's Docker already uses another network that has a pool of `network`.
+pub(super) fn check_distinct(cx: &Context, network: &Network) -> Result<(), Error> {
+    let registry = cx.registry.lock();
+    let used = sharing_a_pool(&registry, network).find(|other| is_used_by_docker(cx, &registry, other));
+    let Some(Network { name, .. }) = used else { return Ok(()) };
+
+    let message = format!(
+        "Docker cannot use both {} and {name} on one host, because they have the same subnet and IP range; hint: to \
+         use the network that this host has, add -o network={name}",
+        network.name
+    );
+    Err(Error::Conflict(ErrorCode::SubnetOverlap, message))
+}

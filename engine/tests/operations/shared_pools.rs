@@ -1,0 +1,145 @@
+//! Tests that each host's Docker can have a LAN network of its own, although another host's has the same pool.
+
+use model::ErrorCode;
+use model::view::NetworkView;
+use trunkline_engine::transfer;
+
+use crate::assert_error;
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::spec;
+use crate::join_by_name::{Create, down, macvlan, start_container, stored_names};
+
+const LAN: &[&str] = &["10.9.0.0/24"];
+
+fn lan() -> Create {
+    macvlan(LAN, &[])
+}
+
+/// Returns a cluster whose first host has the Docker network `hass`.
+fn cluster_with(existing: &Create) -> Cluster {
+    let cluster = Cluster::new(2);
+    existing.run(&cluster.hosts[0], "hass").unwrap();
+    cluster.await_sync();
+    cluster
+}
+
+fn gateway(network: &NetworkView) -> String {
+    network.subnets[0].subnet.gateway.unwrap().to_string()
+}
+
+#[test]
+fn projects_start_again_after_a_join() {
+    let definitions = [
+        lan(),
+        lan().with_gateway("10.9.0.254"),
+        lan().with_aux_address("10.9.0.9"),
+        macvlan(LAN, &[("host_access", "true"), ("mtu", "1400")]),
+    ];
+    for own in definitions {
+        for is_client in [false, true] {
+            let mut cluster = Cluster::new(1);
+            lan().run(&cluster.hosts[0], "hass").unwrap();
+            let host = TestHost::stopped("host2", 2, &cluster.server);
+            host.restart_standalone();
+            own.run(&host, "pihole").unwrap();
+            let before = host.engine().network("pihole").unwrap();
+
+            host.stop();
+            if is_client {
+                *host.connection.client.lock().unwrap() = Some(transfer::host_id(&*host.local).unwrap());
+            }
+            transfer::to_cluster(&*host.local, &*host.shared_store()).unwrap();
+            host.start();
+            cluster.hosts.push(host);
+
+            for _ in 0..3 {
+                for (host, create, name) in [(&cluster.hosts[1], &own, "pihole"), (&cluster.hosts[0], &lan(), "hass")] {
+                    cluster.await_sync();
+                    down(host);
+                    create.run(host, name).unwrap_or_else(|error| panic!("{create:?}, client: {is_client}: {error}"));
+                    start_container(host).unwrap();
+                    let mut endpoints = cluster.records();
+                    endpoints.retain(|endpoint| endpoint.network == host.engine().network(name).unwrap().id);
+                    assert_eq!(endpoints.len(), 1, "{own:?}");
+                }
+                assert_eq!(stored_names(&cluster), ["hass", "pihole"]);
+                cluster.assert_claims();
+            }
+
+            let after = cluster.hosts[1].engine().network("pihole").unwrap();
+            assert_eq!(gateway(&after), gateway(&before));
+            assert_eq!(after.options, before.options);
+        }
+    }
+}
+
+#[test]
+fn networks_with_one_pool_never_share_an_address() {
+    let cluster = cluster_with(&lan());
+    let host = &cluster.hosts[1];
+    lan().run(host, "pihole").unwrap();
+    cluster.await_sync();
+
+    let pool = LAN[0].parse().unwrap();
+    let request = |host: &TestHost| host.engine().request_address(&pool, "10.9.0.53".parse().ok(), false);
+    request(host).unwrap();
+    cluster.await_sync();
+    assert_eq!(request(&cluster.hosts[0]).unwrap_err().code(), ErrorCode::AddressInUse);
+}
+
+#[test]
+fn network_of_another_runtime_leaves_the_pool_free_on_other_hosts() {
+    let cluster = Cluster::new(2);
+    cluster.hosts[0].engine().create_network(&spec("macvlan", "lan", LAN, &[("parent", "eth0")])).unwrap();
+    cluster.await_sync();
+    lan().run(&cluster.hosts[1], "pihole").unwrap();
+    assert_eq!(stored_names(&cluster), ["lan", "pihole"]);
+}
+
+#[test]
+fn omitted_gateway_comes_only_from_a_network_that_is_joined() {
+    let cluster = cluster_with(&lan().with_gateway("10.9.0.254"));
+    let host = &cluster.hosts[1];
+    for (name, expected) in [("hass", "10.9.0.254"), ("pihole", "10.9.0.1")] {
+        lan().run(host, name).unwrap();
+        assert_eq!(gateway(&host.engine().network(name).unwrap()), expected);
+        down(host);
+    }
+    lan().send_as(host, "selected", Some("hass")).unwrap();
+    assert_eq!(stored_names(&cluster), ["hass"]);
+}
+
+#[test]
+fn namesake_with_other_settings_starts_no_container() {
+    let cluster = cluster_with(&lan());
+    let host = &cluster.hosts[1];
+    let other = lan().with_gateway("10.9.0.254");
+    assert_error(&other.send_as(host, "selected", Some("hass")).unwrap_err(), ErrorCode::NetworkMismatch, &["omit"]);
+
+    other.send(host).unwrap();
+    assert_error(&start_container(host).unwrap_err(), ErrorCode::Busy, &["-o name=NAME"]);
+    assert_error(&other.run(host, "hass").unwrap_err(), ErrorCode::NetworkMismatch, &["10.9.0.254"]);
+    assert_error(&start_container(host).unwrap_err(), ErrorCode::NetworkMismatch, &["10.9.0.254"]);
+}
+
+#[test]
+fn one_docker_never_uses_two_networks_with_one_pool() {
+    let cluster = cluster_with(&lan());
+    let host = &cluster.hosts[1];
+    lan().run(host, "pihole").unwrap();
+    for existing in [None, Some("hass")] {
+        let error = lan().send_as(host, "second", existing).unwrap_err();
+        assert_error(&error, ErrorCode::SubnetOverlap, &["-o network=pihole"]);
+    }
+}
+
+#[test]
+fn namesake_joins_while_the_store_is_unreachable() {
+    let cluster = cluster_with(&lan());
+    let host = &cluster.hosts[1];
+    host.disconnect_store();
+    lan().run(host, "hass").unwrap();
+    host.reconnect_store();
+    start_container(host).unwrap();
+    assert_eq!(stored_names(&cluster), ["hass"]);
+}
