@@ -195,7 +195,7 @@ impl Choices {
         if self.sidecars.len() > MAX_NAMES {
             self.sidecars.clear();
         }
-        for service in services.iter().filter(|service| service.pid.is_some() && !service.container.is_one_off()) {
+        for service in services.iter().filter(|service| service.pid.is_some() && !service.container.is_job()) {
             let key = service.container.key();
             let ports = service.published.clone();
             let has_opted_out = service.container.has_opted_out();

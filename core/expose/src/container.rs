@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::compose::Member;
 use model::web::WebPort;
-use model::{Labels, PortProtocol, PublishedPorts, Runtime, compose};
+use model::{Labels, PortProtocol, PublishedPorts, Runtime};
 
 /// The label with which a container opts out.
 pub(crate) const EXPOSE_LABEL: &str = "trunkline.expose";
@@ -52,13 +53,9 @@ pub enum Namespace {
 }
 
 impl Container {
-    /// Returns its Compose project and service. The container of `docker compose run` is not part of its service.
+    /// Returns the Compose project and service that it runs.
     pub fn service(&self) -> Option<(&str, &str)> {
-        if self.is_one_off() {
-            return None;
-        }
-        let own = |key| self.labels.get(key).map(String::as_str).filter(|it| !it.starts_with(Labels::FROM_IMAGE));
-        own(compose::PROJECT).zip(own(compose::SERVICE))
+        Member::of(&self.labels).served()
     }
 
     /// Returns the identity that survives its recreation: `PROJECT/SERVICE`, or else its name.
@@ -74,8 +71,8 @@ impl Container {
         self.service().map(|(project, _)| format!("{project}/"))
     }
 
-    pub(crate) fn is_one_off(&self) -> bool {
-        self.labels.get(compose::ONE_OFF).is_some_and(|value| value == "True")
+    pub(crate) fn is_job(&self) -> bool {
+        Member::of(&self.labels).is_job()
     }
 
     pub(crate) fn is_swarm_task(&self) -> bool {

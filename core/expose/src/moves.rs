@@ -47,7 +47,7 @@ impl Choices {
     /// Passes the records of each service without a container to the new service that replaces that container.
     pub fn follow_moves(&mut self, containers: &[Container]) {
         let mut moved = Vec::new();
-        for container in containers.iter().filter(|container| !container.is_one_off()) {
+        for container in containers.iter().filter(|container| !container.is_job()) {
             let key = container.key();
             if self.has_taken_name(container) {
                 self.forget_application(&key);
@@ -136,7 +136,7 @@ impl Choices {
         for Service { container, decision, is_left_out, .. } in services {
             let key = container.key();
             let has_records = *decision == Decision::Expose || *is_left_out || self.identities.contains_key(&key);
-            if !has_records || container.is_one_off() || self.has_other_container(container, services) {
+            if !has_records || container.is_job() || self.has_other_container(container, services) {
                 continue;
             }
 

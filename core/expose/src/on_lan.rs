@@ -5,7 +5,7 @@
 
 use model::mdns::{self, MdnsName};
 use model::web::{UrlSettings, WebPort};
-use model::{Endpoint, PortProtocol, PublishedPorts, compose};
+use model::{Endpoint, PortProtocol, PublishedPorts};
 
 use crate::{Choices, Decision, Lan, Service, ports};
 
@@ -110,14 +110,14 @@ impl Choices {
     ///
     /// An endpoint does not know its image, so only [`Self::follow_moves`] can recognize a service under a new key.
     fn former_key(&self, endpoint: &Endpoint) -> Option<String> {
-        let labels = &endpoint.options.labels;
+        let member = endpoint.options.labels.compose();
         let runtime = endpoint.owner.as_ref()?.runtime;
         let name = endpoint.container.name.as_ref()?;
-        if !endpoint.is_identified() || endpoint.container.rootless || labels.is_one_off() {
+        if !endpoint.is_identified() || endpoint.container.rootless || member.is_job() {
             return None;
         }
 
-        let key = match labels.project().zip(labels.get(compose::SERVICE)) {
+        let key = match member.served() {
             Some((project, service)) => format!("{project}/{service}"),
             None => name.to_string(),
         };

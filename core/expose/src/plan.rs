@@ -203,7 +203,7 @@ fn check_attachable(container: &Container, owner: &Container, choices: &Choices,
     if container.has_opted_out() || owner.has_opted_out() {
         return Err(Skip::OptedOut);
     }
-    if container.is_one_off() {
+    if container.is_job() {
         return Err(Skip::OneOff);
     }
     Ok(())

@@ -49,7 +49,7 @@ impl<'a> Group<'a> {
     pub(crate) fn of(container: &'a Container, all: &'a [Container]) -> Self {
         let owner = all.iter().find(|other| is_sidecar_of(container, other)).unwrap_or(container);
         let mut sidecars: Vec<&Container> =
-            all.iter().filter(|other| is_sidecar_of(other, owner) && !other.is_one_off()).collect();
+            all.iter().filter(|other| is_sidecar_of(other, owner) && !other.is_job()).collect();
         sidecars.sort_by_key(|sidecar| &sidecar.name);
         Self { owner, sidecars }
     }

@@ -5,9 +5,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use model::{Container, Endpoint, ExposedTarget, HostId, MacAddr, Name, Owner, Runtime, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The label and value with which Compose marks the containers of `up`, as opposed to those of `run`.
-const COMPOSE_SERVICE: (&str, &str) = (model::compose::ONE_OFF, "False");
-
 /// The addresses that an endpoint had when it was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousAssignment {
@@ -36,7 +33,6 @@ pub struct PreviousAssignment {
 impl PreviousAssignment {
     /// Describes `endpoint`, which is removed at `now`.
     pub fn of(endpoint: &Endpoint, now: Timestamp) -> Self {
-        let (label, value) = COMPOSE_SERVICE;
         Self {
             addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
             moved_from: endpoint.moved_from,
@@ -44,7 +40,7 @@ impl PreviousAssignment {
             // start, so a static one is not remembered.
             mac: if endpoint.static_mac { None } else { endpoint.ep_iface.mac },
             fixed: endpoint.fixed,
-            is_service: endpoint.options.labels.get(label).is_some_and(|found| found == value),
+            is_service: endpoint.options.labels.compose().is_replica(),
             released: now,
             created: endpoint.created,
             holder: Holder::of(endpoint),

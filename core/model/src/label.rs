@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::{Error, compose};
 
 /// The maximum lengths in bytes, as in Kubernetes ("Labels and Selectors"), where a key is `[PREFIX/]NAME`.
 const MAX_KEY_BYTES: usize = 253 + 1 + 63;
@@ -66,15 +66,13 @@ impl Labels {
         container: &BTreeMap<String, String>,
         image: Option<&BTreeMap<String, String>>,
     ) -> BTreeMap<String, String> {
-        let is_own = |key: &String| image.is_some_and(|image| image.get(key) != container.get(key));
-        // Compose sets these two labels on all of its containers, and also on the images that it builds.
-        let is_composed = container.keys().any(|key| key.ends_with(".compose.config-hash") && is_own(key));
+        let is_own =
+            |key: &str| container.contains_key(key) && image.is_some_and(|image| image.get(key) != container.get(key));
+        let from_compose = compose::proven_keys(is_own);
 
         let mut marked = BTreeMap::new();
         for (key, value) in container {
-            let is_from_compose =
-                is_composed && matches!(key.strip_prefix("com.docker.compose."), Some("project" | "service"));
-            let origin = if is_own(key) || is_from_compose { "" } else { Self::FROM_IMAGE };
+            let origin = if is_own(key) || from_compose.contains(&key.as_str()) { "" } else { Self::FROM_IMAGE };
             marked.insert(key.clone(), format!("{origin}{value}"));
         }
         marked

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{Container, Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp, compose};
+use crate::{Container, Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp};
 
 /// The UDP port of multicast DNS.
 pub const PORT: u16 = 5353;
@@ -91,7 +91,7 @@ fn names_with_scope(endpoint: &Endpoint, scope: &str) -> Vec<MdnsName> {
     let mut wanted = Vec::new();
     if endpoint.exposed.is_some() {
         wanted.extend(&endpoint.aliases);
-    } else if !endpoint.options.labels.is_one_off() {
+    } else if !endpoint.options.labels.compose().is_job() {
         wanted.extend(&labeled);
         wanted.extend(service);
         wanted.extend(&container.hostname);
@@ -131,7 +131,7 @@ fn own_name(endpoint: &Endpoint) -> Option<&Name> {
 
 /// Returns whether `name` is the Compose service of `endpoint`.
 pub fn is_service(endpoint: &Endpoint, name: &str) -> bool {
-    endpoint.options.labels.get(compose::SERVICE).is_some_and(|service| service.eq_ignore_ascii_case(name))
+    endpoint.options.labels.compose().service.is_some_and(|service| service.eq_ignore_ascii_case(name))
 }
 
 /// Converts a name to a label. Returns `None` for a name in another domain, and for a container ID.
@@ -155,11 +155,12 @@ fn owner(endpoint: &Endpoint, is_alias: bool, scope: &str) -> String {
     let is_orchestrated = endpoint.container.namespace.is_some() && !endpoint.container.rootless;
     let scope = if is_alias || is_orchestrated { "" } else { scope };
 
-    match labels.project().zip(labels.get(compose::SERVICE)) {
+    let member = labels.compose();
+    match member.project.zip(member.service) {
         // Each host names its exposed services by itself, so those of two hosts are never replicas.
         Some((project, service)) if endpoint.exposed.is_some() => format!("{}/{project}/{service}", endpoint.host),
         None if endpoint.exposed.is_some() => format!("{}/{}", endpoint.host, endpoint.display_name()),
-        Some((project, service)) if !labels.is_one_off() => {
+        Some((project, service)) if !member.is_job() => {
             format!("{scope}{kind}/{namespace}/service/{project}/{service}")
         }
         _ if is_alias && labels.get(Labels::UNKNOWN).is_none() => format!("{kind}/{namespace}/alias"),

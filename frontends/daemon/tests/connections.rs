@@ -30,7 +30,7 @@ fn lock_process() -> MutexGuard<'static, ()> {
     let guard = LOCK.lock();
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }).unwrap();
-    until("the previous test's threads did not exit", || threads() == 0);
+    until!("the previous test's threads did not exit", threads() == 0);
     guard
 }
 
@@ -133,7 +133,7 @@ fn blocking_handlers_run_concurrently_and_idle_threads_exit() {
     let _guard = lock_process();
     let fixture = TestServer::start();
     let waiting: Vec<UnixStream> = (0..64).map(|n| fixture.send_get(["one", "two"][n % 2], "/wait")).collect();
-    until("handlers did not run concurrently", || fixture.gate.entered() == waiting.len());
+    until!("handlers did not run concurrently", fixture.gate.entered() == waiting.len());
     assert_eq!(read_body(fixture.send_get("one", "/quick")), "quick");
     assert_eq!(read_body(fixture.send_get("two", "/quick")), "quick");
     fixture.gate.open();
@@ -166,7 +166,7 @@ fn connection_limit_applies_per_listener() {
         idle.push(UnixStream::connect(fixture.socket("one")).unwrap());
     }
     let waiting = fixture.send_get("one", "/wait");
-    until("the last connection within the limit was not served", || fixture.gate.entered() == 1);
+    until!("the last connection within the limit was not served", fixture.gate.entered() == 1);
     let mut next = fixture.send_get("one", "/quick");
     assert_eq!(read_body(fixture.send_get("two", "/quick")), "quick");
     next.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
@@ -189,7 +189,7 @@ fn connection_during_shutdown_is_served_after_restart() {
     let listener = UnixListener::bind(directory.path().join("one")).unwrap();
     let fixture = TestServer::with(directory, vec![listener.try_clone().unwrap()]);
     let in_flight = fixture.send_get("one", "/wait");
-    until("the handler did not start", || fixture.gate.entered() == 1);
+    until!("the handler did not start", fixture.gate.entered() == 1);
     fixture.stop.send_replace(true);
     let queued: Vec<UnixStream> = (0..8).map(|_| fixture.send_get("one", "/quick")).collect();
     let TestServer { directory, gate, stop: _stop, runtime, server } = fixture;
@@ -212,7 +212,7 @@ fn slow_request_completes_after_drain_timeout() {
     let _guard = lock_process();
     let fixture = TestServer::start();
     let in_flight = fixture.send_get("one", "/wait");
-    until("the handler did not start", || fixture.gate.entered() == 1);
+    until!("the handler did not start", fixture.gate.entered() == 1);
     let TestServer { directory: _directory, gate, stop, runtime, server } = fixture;
     let shutdown = runtime.spawn(server.join());
     stop.send_replace(true);
@@ -256,7 +256,7 @@ fn connect_fails_during_shutdown_without_socket_activation() {
     let _guard = lock_process();
     let fixture = TestServer::start();
     let in_flight = fixture.send_get("one", "/wait");
-    until("the handler did not start", || fixture.gate.entered() == 1);
+    until!("the handler did not start", fixture.gate.entered() == 1);
     let TestServer { directory, gate, stop, runtime, server } = fixture;
     let shutdown = runtime.spawn(server.join());
     stop.send_replace(true);

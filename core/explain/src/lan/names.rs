@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::mdns::{self, SUFFIX};
 use model::view::EndpointView;
-use model::{compose, web};
+use model::web;
 
 use super::missing;
 use crate::context::RequestContext;
@@ -127,7 +127,7 @@ pub(super) fn asks_for(endpoint: &EndpointView, label: &str) -> bool {
     let hostname = endpoint.container.hostname.as_ref().map(model::Name::as_str);
     let mut names = endpoint.aliases.iter().chain([&endpoint.name]).map(String::as_str).chain(hostname).chain(labeled);
     holds(endpoint, label)
-        || (!endpoint.labels.is_one_off() && names.any(|name| mdns::label_of(name).as_deref() == Some(label)))
+        || (!endpoint.labels.compose().is_job() && names.any(|name| mdns::label_of(name).as_deref() == Some(label)))
 }
 
 /// Returns the URL of the service that has the first label of `name`.
@@ -169,8 +169,7 @@ fn conflict(cx: &RequestContext<'_>, label: &str, addresses: &[IpAddr]) -> Optio
     }
 
     // `trunkline expose` gives a service another name if its own is taken.
-    let is_renamed =
-        |it: &EndpointView| it.exposed.is_some() && it.labels.get(compose::SERVICE).is_some_and(|own| own == label);
+    let is_renamed = |it: &EndpointView| it.exposed.is_some() && it.labels.compose().service == Some(label);
     let mut losers = local().filter(|it| {
         (asks_for(it, label) || (holder.is_some() && is_renamed(it))) && !holds(it, label) && !has_answered(it)
     });

@@ -131,7 +131,7 @@ pub(super) fn of_running(
         return local_name;
     }
 
-    let hostname = if endpoint.options.labels.is_one_off() { None } else { chosen_hostname(&endpoint.container) };
+    let hostname = if endpoint.options.labels.compose().is_job() { None } else { chosen_hostname(&endpoint.container) };
     hostname.into_iter().chain(container_name(&endpoint.container)).find(|name| !cx.this_host.is_called(name))
 }
 

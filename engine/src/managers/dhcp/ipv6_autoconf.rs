@@ -362,7 +362,7 @@ mod tests {
         server.lock().unwrap().received.clear();
         host.restart();
         // Retry, because the endpoint is skipped while a background thread holds its lock.
-        until("the SLAAC address is reported", || advertised(&host, &endpoint).len() == 2);
+        until!("the SLAAC address is reported", advertised(&host, &endpoint).len() == 2);
         assert!(server.lock().unwrap().received.is_empty());
         let mut lease = host.engine.managers.dhcp.lease6(&endpoint.id).unwrap().lease.clone();
         lease.since = Timestamp(lease.since.0 - 1_801_000);

@@ -106,7 +106,7 @@ impl DnsManager {
 fn aliases(cx: &Context, endpoint: &Endpoint) -> Vec<String> {
     let mut aliases: Vec<String> = endpoint.aliases.iter().map(Name::to_string).collect();
     if let Some(hostname) = &endpoint.container.hostname
-        && !endpoint.options.labels.is_one_off()
+        && !endpoint.options.labels.compose().is_job()
         && !cx.this_host.is_called(hostname.as_str())
         && *hostname != endpoint.name
         && !endpoint.aliases.contains(hostname)

@@ -82,7 +82,7 @@ impl DnsManager {
 /// Returns the first label of the container's hostname, unless that is a default one. A container of
 /// `docker compose run` has none either, because it only shares the hostname of its service.
 fn short_hostname(endpoint: &Endpoint) -> Option<String> {
-    if !endpoint.is_identified() || endpoint.options.labels.is_one_off() {
+    if !endpoint.is_identified() || endpoint.options.labels.compose().is_job() {
         return None;
     }
     let label = mdns::label_of(endpoint.container.hostname.as_ref()?.as_str().split('.').next()?)?;

@@ -1,10 +1,9 @@
 //! Suggests what a policy's author meant by a name that matches nothing. Compose adds a prefix to every name.
 
+use model::compose::{self, Member};
 use policy::{Identity, Selector};
 
 use crate::context::Context;
-
-const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 
 /// Returns the hint for a network that does not exist, if others have a similar name.
 pub(super) fn for_network(cx: &Context, missing: &str) -> Option<String> {
@@ -22,14 +21,15 @@ pub(super) fn for_network(cx: &Context, missing: &str) -> Option<String> {
 pub(super) fn for_selector<'a>(selector: &Selector, identities: impl Iterator<Item = &'a Identity>) -> String {
     for identity in identities {
         let Some(container) = &identity.container else { continue };
-        let Some(service) = container.labels.get(COMPOSE_SERVICE) else { continue };
+        let Some(service) = Member::of(&container.labels).service else { continue };
 
         let mut renamed = container.clone();
-        renamed.name.clone_from(service);
+        service.clone_into(&mut renamed.name);
         if selector.matches(&Identity { network: identity.network.clone(), container: Some(renamed) }) {
             return format!(
-                "Compose names the container {}, so select it with matchLabels: {{{COMPOSE_SERVICE}: {service}}}",
-                container.name
+                "Compose names the container {}, so select it with matchLabels: {{{}: {service}}}",
+                container.name,
+                compose::SERVICE
             );
         }
     }

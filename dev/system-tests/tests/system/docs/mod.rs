@@ -4,6 +4,7 @@
 
 mod clusters;
 pub(crate) mod cni;
+mod compose;
 mod examples;
 mod expose;
 mod guides;

@@ -30,7 +30,7 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     let exposed = app.exposer.as_ref().and_then(|exposer| exposer.followed());
     let mut detached = detached(app, &lans, exposed.as_ref());
     for network in lans {
-        for endpoint in &network.endpoints {
+        for endpoint in network.endpoints.iter().filter(|endpoint| !endpoint.labels.compose().is_hook()) {
             let own = listeners.get(&endpoint.id).map(Vec::as_slice).unwrap_or_default();
             let service = Service::attached(network, endpoint, own);
             // An exposed address outlasts its container, so the runtime's list decides.

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use explain::runtime::{Container, Health, NetworkMode, RunState, Selector};
+use model::compose::Member;
 use model::lookup::Lookup;
-use model::{PortProtocol, Runtime, compose, mdns, web};
+use model::{PortProtocol, Runtime, mdns, web};
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::objects::{ContainerDetails, ContainerState, ContainerSummary};
@@ -78,11 +79,11 @@ fn may_match(runtime: Runtime, summary: &ContainerSummary, selector: &Selector) 
     match selector {
         Selector::Name(name) | Selector::Id(_, name) => {
             summary.name() == Some(name)
-                || summary.labels.get(compose::SERVICE) == Some(name)
+                || Member::of(&summary.labels).served().is_some_and(|(_, service)| service == name)
                 || Lookup::new(name, None).is_id(&summary.id)
         }
         // The listing has neither hostnames nor aliases.
-        Selector::Label(_) => summary.labels.get(compose::ONE_OFF).is_none_or(|value| value != "True"),
+        Selector::Label(_) => !Member::of(&summary.labels).is_job(),
         // Podman lists a sidecar with the networks of their owner.
         Selector::Sidecars(_) => runtime == Runtime::Podman || summary.network_settings.networks.is_empty(),
         Selector::Address(address) => summary.network_settings.networks.values().any(|settings| {
@@ -126,8 +127,8 @@ fn is_match(runtime: Runtime, details: &ContainerDetails, selector: &Selector) -
 /// Returns whether a container shares the network of `owner`, or of one in its project that is no longer among `ids`.
 fn is_sidecar(details: &ContainerDetails, owner: &ContainerDetails, ids: &[String]) -> bool {
     let Some(shared) = details.host_config.network_mode.strip_prefix("container:") else { return false };
-    let project = details.config.labels.get(compose::PROJECT);
-    let is_same_project = project.is_some() && project == owner.config.labels.get(compose::PROJECT);
+    let project = Member::of(&details.config.labels).project;
+    let is_same_project = project.is_some() && project == Member::of(&owner.config.labels).project;
     shared == owner.id
         || shared == owner.name.trim_start_matches('/')
         || (is_same_project && ids.iter().all(|id| id != shared))
@@ -155,12 +156,16 @@ fn described(client: &Client, runtime: Runtime, details: &ContainerDetails) -> D
 
 fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
     let networks = &details.network_settings.networks;
-    let aliases = networks.values().flat_map(|settings| &settings.aliases).filter(|alias| !details.is_short_id(alias));
+    let member = Member::of(&details.config.labels);
+    let mut aliases: Vec<String> = networks.values().flat_map(|settings| settings.aliases.clone()).collect();
+    aliases.retain(|alias| !details.is_short_id(alias) && !member.is_hook());
+    aliases.extend(member.served().map(|(_, service)| service.to_owned()));
+
     Container {
         runtime,
         name: details.name.trim_start_matches('/').to_owned(),
-        aliases: aliases.chain(details.config.labels.get(compose::SERVICE)).cloned().collect(),
-        project: details.config.labels.get(compose::PROJECT).cloned(),
+        aliases,
+        project: member.project.map(str::to_owned),
         state: run_state(&details.state),
         health: match details.state.health.status.as_str() {
             "starting" => Some(Health::Starting),

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 
 use engine::BoundNetwork;
-use model::compose;
+use model::compose::Member;
 use model::dns::{DockerAttachment, DockerContainer};
 
+use crate::runtimes::docker::aliases::{Aliases, Source};
 use crate::runtimes::docker::names::DockerNames;
 use crate::runtimes::docker::objects::{ContainerDetails, Event};
 use crate::runtimes::docker::{objects, starting};
@@ -39,7 +40,7 @@ impl Directory {
     pub(super) fn handle_event(&mut self, Event { object, action, actor, .. }: &Event) {
         match (object.as_str(), action.as_str()) {
             ("container", "rename" | "destroy") if self.published.contains(&actor.id) => self.queue(&actor.id),
-            ("container", "create") if actor.attributes.contains_key(compose::PROJECT) => {
+            ("container", "create") if Member::of(&actor.attributes).project.is_some() => {
                 self.created.insert(actor.id.clone());
             }
             ("network", "connect" | "disconnect") => {
@@ -81,8 +82,7 @@ impl Directory {
             found.insert(id, details);
         }
 
-        self.publish(names, found);
-        result
+        self.publish(names, found, Source::Api).and(result)
     }
 
     /// Publishes all containers as Docker has saved them, for as long as its API does not respond.
@@ -94,19 +94,34 @@ impl Directory {
                 found.insert(id, Some(details));
             }
         }
-        self.publish(names, found);
+        // Only Docker's API can fail.
+        let _ = self.publish(names, found, Source::Notes);
     }
 
-    /// Passes containers to the engine, by ID. `None` stands for one that was removed.
-    fn publish(&mut self, names: &DockerNames, found: BTreeMap<String, Option<ContainerDetails>>) {
+    /// Passes containers to the engine, by ID. `None` stands for one that was removed. Failures stay queued.
+    fn publish(
+        &mut self,
+        names: &DockerNames,
+        found: BTreeMap<String, Option<ContainerDetails>>,
+        source: Source,
+    ) -> io::Result<()> {
         if found.is_empty() {
-            return;
+            return Ok(());
         }
 
         let networks = names.engine.bound_networks();
         let mut changes = BTreeMap::new();
+        let mut result = Ok(());
         for (id, details) in found {
-            let container = details.and_then(|details| describe(&details, &networks));
+            let container = match details.map(|details| describe(names, &details, &networks, source)) {
+                Some(Ok(container)) => container,
+                Some(Err(error)) => {
+                    self.queue(&id);
+                    result = Err(error);
+                    continue;
+                }
+                None => None,
+            };
             if container.is_some() {
                 self.published.insert(id.clone());
             } else {
@@ -115,12 +130,18 @@ impl Directory {
             changes.insert(id, container);
         }
         names.engine.update_docker_directory(changes);
+        result
     }
 }
 
 /// Returns a container's names, or `None` if it has no network with names.
-fn describe(details: &ContainerDetails, own_networks: &[BoundNetwork]) -> Option<DockerContainer> {
-    let labels = &details.config.labels;
+fn describe(
+    names: &DockerNames,
+    details: &ContainerDetails,
+    own_networks: &[BoundNetwork],
+    source: Source,
+) -> io::Result<Option<DockerContainer>> {
+    let aliases = Aliases::read(names, details, source)?;
     // After a power cut, a stopped container still has its sandbox and its addresses.
     let is_running = details.state.running;
 
@@ -133,11 +154,6 @@ fn describe(details: &ContainerDetails, own_networks: &[BoundNetwork]) -> Option
     let mut networks = Vec::new();
     for (name, settings) in joined {
         links.extend(settings.links.iter().map(|link| parse_link(link)));
-        let mut names: BTreeSet<String> = settings.aliases.iter().chain(&settings.dns_names).cloned().collect();
-        if details.has_borrowed_hostname() && !settings.aliases.contains(&details.config.hostname) {
-            names.remove(&details.config.hostname);
-        }
-        names.insert(details.name.trim_start_matches('/').to_owned());
 
         // The ID is missing before the first start, and can be outdated while the container is stopped.
         let key = if is_running { &settings.network } else { name };
@@ -148,23 +164,22 @@ fn describe(details: &ContainerDetails, own_networks: &[BoundNetwork]) -> Option
             name: name.clone(),
             is_trunkline: starting::refers_to_any(key, own_networks),
             is_swarm: settings.network.len() == SWARM_ID_LENGTH,
-            names: names.into_iter().collect(),
+            names: aliases.all_names(name, settings),
             addresses: if is_running { addresses.collect() } else { Vec::new() },
             endpoint: settings.endpoint.clone(),
             moved_to: None,
         });
     }
     if networks.is_empty() {
-        return None;
+        return Ok(None);
     }
 
     let sandbox = match details.network_settings.sandbox_key.rsplit_once('/') {
         Some((_, file)) if is_running => Some(file.to_owned()),
         _ => None,
     };
-    // The images that Compose builds have the project's label, but not this other one.
-    let project = if labels.contains_key(compose::ONE_OFF) { labels.get(compose::PROJECT).cloned() } else { None };
-    Some(DockerContainer { sandbox, project, dns_servers: details.host_config.dns.clone(), links, networks })
+    let project = aliases.member().project.map(str::to_owned);
+    Ok(Some(DockerContainer { sandbox, project, dns_servers: details.host_config.dns.clone(), links, networks }))
 }
 
 /// Returns the alias and the target of a link, which has the form `NAME`, `NAME:ALIAS` or `/NAME:/PARENT/ALIAS`.

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use model::{Runtime, compose};
+use model::compose::{self, Member, Role};
+use model::{Labels, Runtime};
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::notes::Notes;
@@ -40,26 +41,35 @@ impl InheritedLabels {
     }
 }
 
+/// Returns the labels of a `container`, with those marked that it has `inherited`, or may have if that is unknown.
+pub(super) fn marked(
+    container: &ContainerDetails,
+    inherited: Option<BTreeMap<String, String>>,
+) -> BTreeMap<String, String> {
+    let inherited = inherited.unwrap_or_else(|| possibly_inherited(container));
+    Labels::mark_inherited(&container.config.labels, Some(&inherited))
+}
+
 /// Returns the labels that a `container` may have from an image that is unknown.
 ///
-/// A service whose image was replaced before it was first exposed must still be known by its project. Its Compose
+/// A service whose image was replaced before it was first read must still be known by its project. Its Compose
 /// labels therefore count if its name or an alias confirms them, because an image can set neither.
-pub(super) fn possibly_inherited(container: &ContainerDetails) -> BTreeMap<String, String> {
+fn possibly_inherited(container: &ContainerDetails) -> BTreeMap<String, String> {
     let mut labels = container.config.labels.clone();
-    // The one-off and Swarm labels can only keep a container from being exposed. An image gains nothing by forging
-    // them, so treat them as the container's own.
-    labels.retain(|key, _| key != compose::ONE_OFF && !key.starts_with("com.docker.swarm."));
-    let Some((project, service)) = labels.get(compose::PROJECT).zip(labels.get(compose::SERVICE)) else {
-        return labels;
-    };
+    // Swarm's labels can only keep a container from being exposed. An image gains nothing by forging them, so treat
+    // them as the container's own. The same holds for the label of a one-off container.
+    let member = Member::of(&container.config.labels);
+    labels.retain(|key, _| !key.starts_with("com.docker.swarm."));
+    if member.role == Some(Role::OneOff) {
+        labels.remove(compose::ONE_OFF);
+    }
+    let Some((project, service)) = member.project.zip(member.service) else { return labels };
 
     let name = container.name.trim_start_matches('/');
-    let has_alias = container.network_settings.networks.values().any(|settings| settings.aliases.contains(service));
+    let mut aliases = container.network_settings.networks.values().flat_map(|settings| &settings.aliases);
     let has_name = name == service || name.starts_with(&format!("{project}-{service}-"));
-    let is_composed = labels.keys().any(|key| key.ends_with(".compose.config-hash"));
-    if is_composed && (has_alias || has_name) {
-        labels.remove(compose::PROJECT);
-        labels.remove(compose::SERVICE);
+    if has_name || aliases.any(|alias| alias == service) {
+        labels.retain(|key, _| !compose::is_role_key(key));
     }
     labels
 }
@@ -81,9 +91,9 @@ mod tests {
         for (name, alias, counts) in [("/home-vault-1", "a", true), ("/safe", "vault", true), ("/game", "a", false)] {
             let settings = json!({"Networks": {"back": {"Aliases": [alias]}}});
             let container = json!({"Name": name, "Config": {"Labels": labels}, "NetworkSettings": settings});
-            let inherited = possibly_inherited(&serde_json::from_value(container).unwrap());
-            assert_eq!(inherited.contains_key(compose::PROJECT), !counts, "{name}");
-            assert!(inherited.contains_key("trunkline.port"), "{name}");
+            let labels = marked(&serde_json::from_value(container).unwrap(), None);
+            assert_eq!(Member::of(&labels).served(), counts.then_some(("home", "vault")), "{name}");
+            assert_eq!(labels["trunkline.port"], "image:22", "{name}");
         }
     }
 }

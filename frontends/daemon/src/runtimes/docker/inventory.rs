@@ -213,11 +213,7 @@ impl Inventory {
         let details = self.client.container(id)?;
         let labels = match self.containers.get(id) {
             Some(known) => known.labels.clone(),
-            None => {
-                let inherited = self.inherited_labels.read(&self.client, &details)?;
-                let inherited = inherited.unwrap_or_else(|| image_labels::possibly_inherited(&details));
-                model::Labels::mark_inherited(&details.config.labels, Some(&inherited))
-            }
+            None => image_labels::marked(&details, self.inherited_labels.read(&self.client, &details)?),
         };
         let mode = details.host_config.network_mode.as_str();
         let namespace = match mode.strip_prefix("container:") {

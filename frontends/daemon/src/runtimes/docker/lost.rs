@@ -1,6 +1,6 @@
 //! Connects a container again if Docker has removed a network from it.
 //!
-//! If a container fails to join a network, Docker 29 deletes the network from its configuration (`connectToNetwork` in
+//! If a container fails to join a network, Docker 29.0 to 29.9 deletes it from its configuration (`connectToNetwork` in
 //! moby), and later starts it without one. That looks just like `docker network disconnect`, and the daemon may see
 //! nothing of the failure, because it or the relay was down. It therefore notes each start before Docker can fail, and
 //! keeps the note until it has seen that the container still has the network.

@@ -1,5 +1,6 @@
 //! Serves the calls to Docker's plugins, which [`crate::runtimes::relay`] passes to the API socket.
 
+mod aliases;
 pub(crate) mod client;
 pub(crate) mod configuration;
 pub(crate) mod describe;

@@ -13,15 +13,17 @@ use std::sync::{Arc, mpsc};
 
 use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
-use model::{Container, ErrorCode, Name, PublishedPorts, compose};
+use model::compose::Member;
+use model::{Container, ErrorCode, Name, PublishedPorts};
 use parking_lot::Mutex;
 
+use crate::runtimes::docker::aliases::{Aliases, Source};
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::configuration::{Containers, DataRoot};
 use crate::runtimes::docker::image_labels::InheritedLabels;
 use crate::runtimes::docker::lost::Starts;
 use crate::runtimes::docker::notes::Notes;
-use crate::runtimes::docker::objects::{ContainerDetails, Event};
+use crate::runtimes::docker::objects::{self, ContainerDetails, Event};
 use crate::runtimes::docker::starting::StartingContainers;
 
 /// A message to the watcher thread.
@@ -53,6 +55,8 @@ pub(crate) struct DockerNames {
     pub(super) inherited_labels: InheritedLabels,
     /// The bridges that can publish each container's ports, by the container's ID. See [`super::host_ports`].
     pub(super) bridges: Notes<Vec<String>>,
+    /// The networks on which each container lacks its service's name, by the container's ID. See [`super::aliases`].
+    pub(super) project_networks: Notes<Vec<String>>,
     /// The IDs of the containers that Docker removes when they stop.
     auto_removed: Mutex<BTreeSet<String>>,
     /// The IDs of the containers with port mappings, for which it matters what other networks they are on.
@@ -73,6 +77,7 @@ impl DockerNames {
             data_root: DataRoot::default(),
             inherited_labels: InheritedLabels::of_runtime(Docker, state_dir),
             bridges: Notes::new(state_dir.join("docker-bridges")),
+            project_networks: Notes::new(state_dir.join("docker-project-networks")),
             auto_removed: Mutex::default(),
             publishing: Mutex::default(),
         };
@@ -123,7 +128,14 @@ impl DockerNames {
         }
         let is_lan_only = !published.is_empty() && self.has_only_internal_bridges(&found);
         self.publish_ports(&found, is_lan_only)?;
-        self.name_endpoints(&found, inherited.as_ref())
+
+        let aliases = Aliases::read(self, &found, Source::Api)?;
+        // Compose keeps a failed hook for its logs, but never starts it again, so it needs no address.
+        if aliases.member().is_hook() && objects::is_stopped(&found.state.status) {
+            let is_automatic = true;
+            self.engine.container_removed(id, is_automatic);
+        }
+        self.name_endpoints(&found, inherited.as_ref(), &aliases)
     }
 
     fn publish_ports(&self, found: &ContainerDetails, is_lan_only: bool) -> io::Result<()> {
@@ -152,23 +164,32 @@ impl DockerNames {
             {
                 let is_lan_only = false;
                 self.publish_ports(&found, is_lan_only)?;
-                self.name_endpoints(&found, Some(&inherited))?;
+                self.name_endpoints(&found, Some(&inherited), &Aliases::read(self, &found, Source::Notes)?)?;
             }
         }
         Ok(())
     }
 
     /// Records a container's names, labels and health. `inherited` is `None` if its image's labels are unknown.
-    fn name_endpoints(&self, found: &ContainerDetails, inherited: Option<&BTreeMap<String, String>>) -> io::Result<()> {
+    fn name_endpoints(
+        &self,
+        found: &ContainerDetails,
+        inherited: Option<&BTreeMap<String, String>>,
+        aliases: &Aliases<'_>,
+    ) -> io::Result<()> {
         let container = found.describe();
         let labels = model::Labels::mark_inherited(&found.config.labels, inherited);
-        for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
+        for (network, settings) in &found.network_settings.networks {
+            if settings.endpoint.is_empty() {
+                continue;
+            }
+
             // Health comes first, so that a starting replica never has its service's name without it.
             if let Some(ready) = found.is_healthy() {
                 self.set_ready(&settings.endpoint, ready)?;
             }
 
-            let aliases = found.aliases_in(settings);
+            let aliases = aliases.of_endpoint(network, settings);
             self.engine
                 .name_endpoint(&settings.endpoint, &container, &aliases, Some(&labels))
                 .map_err(io::Error::other)?;
@@ -176,9 +197,9 @@ impl DockerNames {
         Ok(())
     }
 
-    /// Remembers whether Docker removes a container when it stops.
+    /// Remembers whether a container is removed when it stops. Compose does that with a hook.
     fn note_removal(&self, found: &ContainerDetails) {
-        if found.host_config.auto_remove {
+        if found.host_config.auto_remove || Member::of(&found.config.labels).is_hook() {
             self.auto_removed.lock().insert(found.id.clone());
         }
     }
@@ -224,10 +245,23 @@ impl DockerNames {
     /// Reports that Docker has removed the container `id`.
     pub(super) fn container_removed(&self, id: &str) {
         self.publishing.lock().remove(id);
-        self.inherited_labels.remove(id);
-        self.bridges.remove(id);
+        self.remove_notes(id);
         let is_automatic = self.auto_removed.lock().remove(id);
         self.engine.container_removed(id, is_automatic);
+    }
+
+    /// Returns the IDs of the containers that have a note.
+    pub(super) fn noted_containers(&self) -> BTreeSet<String> {
+        [self.inherited_labels.keys(), self.bridges.keys(), self.project_networks.keys()]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    pub(super) fn remove_notes(&self, id: &str) {
+        self.inherited_labels.remove(id);
+        self.bridges.remove(id);
+        self.project_networks.remove(id);
     }
 
     fn identify(&self, networks: &[BoundNetwork], decides_address: bool) -> io::Result<Vec<Container>> {
@@ -308,8 +342,8 @@ impl docker::Lookup for DockerNames {
     }
 
     fn is_queued(&self, name: &Name, starting: &[Container]) -> bool {
-        // Compose starts one container at a time, so Docker knows nothing of the others yet.
-        let project_of = |name: &Name| self.read_container(name)?.config.labels.remove(compose::PROJECT);
+        // Compose may not have asked Docker to start the rest of the project yet.
+        let project_of = |name: &Name| Member::of(&self.read_container(name)?.config.labels).project.map(str::to_owned);
         if let Some(project) = project_of(name) {
             let mut names = starting.iter().filter_map(|container| container.name.as_ref());
             if names.any(|name| project_of(name).as_ref() == Some(&project)) {

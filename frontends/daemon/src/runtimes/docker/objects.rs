@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use engine::BoundNetwork;
 use ipnet::IpNet;
-use model::{Container, PublishedPorts, compose};
+use model::compose::Member;
+use model::{Container, PublishedPorts};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
@@ -93,28 +94,11 @@ impl ContainerDetails {
         self.id.get(..12) == Some(name)
     }
 
-    /// Returns the container's aliases on a network, without the short ID and the hostname that older versions add.
-    ///
-    /// The user may have given the hostname as an alias too. It therefore stays if it would not resolve otherwise, or
-    /// if it is the service's name.
-    pub(super) fn aliases_in(&self, settings: &EndpointSettings) -> Vec<String> {
-        let hostname = &self.config.hostname;
-        let is_service = self.config.labels.get(compose::SERVICE) == Some(hostname);
-        let needs_alias = is_service || hostname.contains('.') || self.has_borrowed_hostname();
-
-        let mut aliases = settings.aliases.clone();
-        aliases.retain(|alias| !self.is_short_id(alias));
-        if settings.dns_names.is_empty() && !needs_alias {
-            aliases.retain(|alias| alias != hostname);
-        }
-        aliases
-    }
-
-    /// Returns whether the hostname is that of the host or, in a one-off container, of its service.
+    /// Returns whether the hostname is that of the host or, in a one-off container or a hook, of its service.
     pub(super) fn has_borrowed_hostname(&self) -> bool {
         let hostname = &self.config.hostname;
-        let is_one_off = self.config.labels.get(compose::ONE_OFF).is_some_and(|value| value == "True");
-        (is_one_off && !self.is_short_id(hostname)) || hostname.eq_ignore_ascii_case(&kernel::hostname())
+        let is_job = Member::of(&self.config.labels).is_job();
+        (is_job && !self.is_short_id(hostname)) || hostname.eq_ignore_ascii_case(&kernel::hostname())
     }
 
     pub(super) fn describe(&self) -> Container {
@@ -430,6 +414,8 @@ pub(super) struct NetworkDetails {
     pub(super) name: String,
     #[serde(deserialize_with = "or_empty")]
     pub(super) containers: BTreeMap<String, NetworkEndpoint>,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) labels: BTreeMap<String, String>,
 }
 
 /// A network in a listing.

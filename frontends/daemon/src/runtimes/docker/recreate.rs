@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use model::{Runtime, compose};
+use model::Runtime;
+use model::compose::Member;
 
 /// The label with a project's files, separated by commas.
 const CONFIG_FILES: &str = "com.docker.compose.project.config_files";
@@ -14,7 +15,8 @@ const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 /// Returns the command that recreates a Compose service from any directory.
 pub(super) fn command(runtime: Runtime, labels: &BTreeMap<String, String>) -> Option<String> {
     let label = |key| labels.get(key).map(String::as_str);
-    let mut words = vec!["-p", label(compose::PROJECT)?];
+    let member = Member::of(labels);
+    let mut words = vec!["-p", member.project?];
     let files = label(CONFIG_FILES)?;
     let directory = label(WORKING_DIR)?;
     if files.split(',').next()?.rsplit_once('/')?.0 != directory {
@@ -25,7 +27,7 @@ pub(super) fn command(runtime: Runtime, labels: &BTreeMap<String, String>) -> Op
             words.extend([flag, file]);
         }
     }
-    words.extend(["up", "-d", "--force-recreate", label(compose::SERVICE)?]);
+    words.extend(["up", "-d", "--force-recreate", member.service?]);
 
     // An image can set these labels, so they must not reach a shell unchecked.
     let is_plain = words.concat().chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./".contains(letter));

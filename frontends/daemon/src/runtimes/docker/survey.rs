@@ -7,7 +7,8 @@ use std::sync::OnceLock;
 
 use engine::{BoundNetwork, CRASH_LOOP_RESTARTS};
 use explain::runtime::Silence;
-use model::{Runtime, compose};
+use model::Runtime;
+use model::compose::Member;
 use topology::ServiceState;
 
 use crate::runtimes::docker::client::Client;
@@ -27,7 +28,7 @@ pub(crate) struct StartError {
     pub(crate) message: String,
     /// Whether the container is meant to keep running, unlike what a failed `docker run` leaves behind.
     pub(crate) is_service: bool,
-    /// Whether the runtime has removed its networks, as Docker 29 does after a failed `Join`.
+    /// Whether the runtime has removed its networks, as Docker 29.0 to 29.9 does after a failed `Join`.
     pub(crate) is_disconnected: bool,
 }
 
@@ -64,6 +65,11 @@ impl Listed {
 
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.summary.labels.get(key).map(String::as_str)
+    }
+
+    /// Returns what the labels say about Compose, including those of the image, so this must not grant anything.
+    pub(crate) fn compose(&self) -> Member<'_> {
+        Member::of(&self.summary.labels)
     }
 
     pub(crate) fn recreate_command(&self) -> Option<String> {
@@ -137,7 +143,7 @@ impl Listed {
         }
         Some(StartError {
             message: model::split_hint(&details.state.error).0.replace(char::is_control, " "),
-            is_service: details.host_config.restarts() || self.label(compose::ONE_OFF) == Some("False"),
+            is_service: details.host_config.restarts() || self.compose().is_replica(),
             is_disconnected: details.network_settings.networks.is_empty() && self.network_owner().is_none(),
         })
     }

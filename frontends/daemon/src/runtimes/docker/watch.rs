@@ -14,6 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use model::ErrorCode;
+use model::compose::Member;
 
 use crate::runtimes::docker::directory::Directory;
 use crate::runtimes::docker::names::{DockerNames, Message};
@@ -210,8 +211,7 @@ impl Work {
     /// Queues the containers that have an endpoint or may have failed to get one, and catches up on removals.
     fn list_containers(&mut self) -> io::Result<()> {
         let mut removed = self.names.engine.stopped_containers();
-        let mut noted: BTreeSet<String> = self.names.inherited_labels.keys().into_iter().collect();
-        noted.extend(self.names.bridges.keys());
+        let mut noted = self.names.noted_containers();
         let include_stopped = true;
         let listed = self.names.client.containers(include_stopped)?;
         let endpoints = self.names.engine.bound_containers();
@@ -233,8 +233,7 @@ impl Work {
         self.directory.queue_published();
         self.names.engine.containers_missing(&removed);
         for id in &noted {
-            self.names.inherited_labels.remove(id);
-            self.names.bridges.remove(id);
+            self.names.remove_notes(id);
         }
 
         self.containers.extend(self.names.failed_starts.ids());
@@ -249,6 +248,9 @@ impl Work {
         // Health events have the form `health_status: STATUS`.
         match (event.object.as_str(), event.action.split(':').next().unwrap_or_default()) {
             ("container", "rename" | "update" | "health_status") => {
+                self.containers.insert(event.actor.id);
+            }
+            ("container", "die") if Member::of(&event.actor.attributes).is_hook() => {
                 self.containers.insert(event.actor.id);
             }
             ("container", "start") => self.names.failed_starts.remove(&event.actor.id),

@@ -4,7 +4,7 @@ use engine::Outcome;
 use model::mdns::SUFFIX;
 use model::view::{EndpointView, Finding};
 use model::web::{NAME_LABEL, PORT_LABEL, SCHEME_LABEL, UrlSettings};
-use model::{FindingCode, Subject, compose};
+use model::{FindingCode, Subject};
 use topology::ServiceState;
 
 use super::{Test, every};
@@ -73,9 +73,10 @@ fn replacement<'a>(all: &'a [Listed], sidecar: &Listed) -> Option<&'a Listed> {
     sidecar.network_owner()?;
     let needed = sidecar.label(DEPENDS_ON)?.split(',').filter_map(|entry| entry.split(':').next());
     all.iter().find(|other| {
-        other.label(compose::PROJECT) == sidecar.label(compose::PROJECT)
+        let Some((project, service)) = other.compose().served() else { return false };
+        Some(project) == sidecar.compose().project
             && other.network_owner().is_none()
-            && needed.clone().any(|service| other.label(compose::SERVICE) == Some(service))
+            && needed.clone().any(|name| name == service)
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use engine::Outcome;
 use explain::Family;
 use model::view::{EndpointView, Finding};
-use model::{FindingCode, Subject, compose};
+use model::{FindingCode, Subject};
 
 use super::Test;
 use crate::diagnosis::doctor::container::Container;
@@ -19,8 +19,8 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     let mut others = Vec::from_iter(&network.endpoints);
     others.retain(|other| other.labels.project() != Some(project) && !other.identity_unknown);
 
-    let members = cx.listing().iter().flatten().filter(|listed| listed.label(compose::PROJECT) == Some(project));
-    let mut names: BTreeSet<&str> = members.filter_map(|member| member.label(compose::SERVICE)).collect();
+    let members = cx.listing().iter().flatten().filter(|listed| listed.compose().project == Some(project));
+    let mut names: BTreeSet<&str> = members.filter_map(|member| member.compose().service).collect();
     names.retain(|name| !has_alias(endpoint, name) && others.iter().any(|other| has_alias(other, name)));
     if names.is_empty() {
         return Outcome::NotApplicable;

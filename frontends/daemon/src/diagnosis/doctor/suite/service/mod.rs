@@ -36,7 +36,7 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         return Outcome::NotApplicable;
     };
     let Container { network, endpoint, .. } = container;
-    if !network.settings.mdns || network.internal || endpoint.labels.is_one_off() {
+    if !network.settings.mdns || network.internal || endpoint.labels.compose().is_job() {
         return Outcome::NotApplicable;
     }
     let Some(address) = endpoint.ips().next() else { return Outcome::NotApplicable };
