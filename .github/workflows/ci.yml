@@ -55,5 +55,5 @@ jobs:
         rm docker-ce_*.deb docker-ce-cli_*.deb /etc/apt/sources.list.d/docker.list
 
         export TRUNKLINE_LAB_DOCKERD=/opt/docker/usr/bin/dockerd TRUNKLINE_HOME_SEEDS=1-4
-        cargo xtask test lifecycle::home:: docker:: docker_calls:: docs::guides:: expose:: setup:: mdns::
+        cargo xtask test lifecycle::home:: docker:: docker_calls:: docs::guides:: docs::compose:: expose:: setup:: mdns::
       cache: test

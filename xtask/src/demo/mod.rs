@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::error::Error;
 use crate::scratch::ScratchDir;
-use crate::setup::{packages, services, unpacked};
+use crate::setup::{conda, packages, services, unpacked};
 use crate::{cargo, deb, dist, lab, progress, rootfs};
 
 /// The arguments of `cargo xtask demo`.
@@ -96,6 +96,7 @@ fn prepare_docker() -> Result<(), Error> {
 fn shell(prebuilt: &dist::Prebuilt) -> Result<u8, Error> {
     packages::install(&[packages::TOUR])?;
     rootfs::download("libnss-resolve")?;
+    conda::install_compose()?;
     let names = [dist::BINARIES.as_slice(), &["trunkline-demo"]].concat();
     let binaries = prebuilt.or_build(|| cargo::build_like_tests(&names))?;
 

@@ -1,4 +1,4 @@
-//! Programs that Debian does not package. They are unpacked into the cache from conda-forge.
+//! Programs that Debian does not package, or only in an old version. They are unpacked into the cache from conda-forge.
 //!
 //! The programs need only glibc and libgcc, so no conda client or environment is required.
 
@@ -64,6 +64,16 @@ pub(super) const MDBOOK: Bundle = Bundle {
     }],
 };
 
+/// Docker Compose, which few users take from Debian. The tests locate the directory by name.
+const COMPOSE: Bundle = Bundle {
+    directory: "compose",
+    packages: &[Package {
+        name: "docker-compose-5.5.1-hfc2019e_0",
+        sha256: "3e0d851dd1a79de75ae7b07d4821179dac2724d870a76b207a6832670bec1bc0",
+        programs: &["docker-compose"],
+    }],
+};
+
 /// Nomad and Kubernetes. The tests locate the directory by name.
 pub(crate) const ORCHESTRATORS: Bundle = Bundle { directory: "orchestrators", packages: &ORCHESTRATOR_PACKAGES };
 
@@ -93,6 +103,11 @@ const ORCHESTRATOR_PACKAGES: [Package; 4] = [
 /// Returns whether the pinned packages run on this machine.
 pub(crate) fn is_supported() -> bool {
     cfg!(target_arch = "x86_64")
+}
+
+/// Downloads the current Compose. Where that does not run, the test machines keep Debian's.
+pub(crate) fn install_compose() -> Result<(), Error> {
+    if is_supported() { COMPOSE.install().map(drop) } else { Ok(()) }
 }
 
 impl Bundle {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::suite::SYSTEM_TESTS;
 use crate::error::Error;
-use crate::setup::{self, packages, services, unpacked};
+use crate::setup::{self, conda, packages, services, unpacked};
 use crate::{lab, rootfs, web};
 
 /// Privileges, programs or build products that system tests use, in the order in which they are provided.
@@ -38,6 +38,8 @@ pub(crate) enum Need {
     NssResolve,
     /// The package with the Serf agent, for a machine to install again.
     SerfPackage,
+    /// The current release of Docker Compose.
+    Compose,
     /// The Python program podman-compose.
     PodmanCompose,
     Dhcpcd,
@@ -142,6 +144,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Caddy, &["docs::clusters::proxy_", "docs::expose::recipes_", "docs::hosts_", "docs::real_programs::"]),
     (Need::NssResolve, &["docs::"]),
     (Need::SerfPackage, &["package::gossip_"]),
+    (Need::Compose, &["bystander::", "docs::", "lifecycle::home::"]),
     (Need::PodmanCompose, &["docs::podman::"]),
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
@@ -212,6 +215,7 @@ impl Need {
             Self::Caddy => rootfs::download("caddy"),
             Self::NssResolve => rootfs::download("libnss-resolve"),
             Self::SerfPackage => rootfs::download("serf"),
+            Self::Compose => conda::install_compose(),
             Self::PodmanCompose => rootfs::download("podman-compose"),
             Self::Dhcpcd => rootfs::download("dhcpcd-base"),
             Self::NetworkManager => rootfs::download("network-manager"),

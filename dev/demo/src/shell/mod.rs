@@ -73,6 +73,7 @@ fn run_until_stopped(package: &Path, stop: &StopSignal) -> Result<(), Box<dyn st
 fn boot_all<'l>(lan: &'l Lan, package: &Path) -> Result<Vec<Machine<'l>>, Error> {
     let set_up_host = |machine: &Machine<'_>| {
         machine.install_package(package)?;
+        machine.install_current_compose()?;
         machine.start_docker()?;
         machine.import_image(HOME_ASSISTANT, &[], "cd /tmp; echo Home Assistant > index.html; httpd -f -p 8123")?;
         // The slides' commands use this image, whose shell and network tools are BusyBox too.

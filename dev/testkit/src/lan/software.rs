@@ -36,6 +36,19 @@ const SAMPLE_PROJECTS: [SampleProject; 2] = [
 ];
 
 impl Machine<'_> {
+    /// Where [`Self::install_current_compose`] puts Compose. Docker and Podman prefer it to Debian's.
+    pub const CURRENT_COMPOSE: &'static str = "/usr/local/lib/docker/cli-plugins/docker-compose";
+
+    /// Installs the current release of Compose, which `cargo xtask` has downloaded. That exists only for x86-64, so
+    /// other machines keep Debian's.
+    pub fn install_current_compose(&self) -> Result<(), Error> {
+        if !cfg!(target_arch = "x86_64") {
+            return Ok(());
+        }
+        self.ok(&format!("mkdir -p $(dirname {})", Self::CURRENT_COMPOSE))?;
+        self.put(&crate::cached("compose/docker-compose"), Self::CURRENT_COMPOSE)
+    }
+
     /// Installs a Debian package from this machine's file system.
     pub fn install_package(&self, package: &Path) -> Result<(), Error> {
         self.put(package, "/root/trunkline.deb")?;

@@ -74,6 +74,7 @@ fn host_is_unharmed(dhcp_client: DhcpClient) {
     host.plug(&switch, "eth0", &Port::Plain).unwrap();
 
     let machine = Machine::boot(&host).unwrap();
+    machine.install_current_compose().unwrap();
     machine.ok(&format!("echo nameserver {ROUTER} >/etc/resolv.conf")).unwrap();
     dhcp_client.start(&machine).unwrap();
     until!(dhcp.leases().contains(" host1 "));

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use testkit::{EtcdCluster, EtcdOptions, Host, Lan, ServerLocation, TestCa, until, wait_for};
+use testkit::{EtcdCluster, EtcdOptions, Host, Lan, Machine, ServerLocation, TestCa, until, wait_for};
 
 use super::lan::Node;
 
@@ -31,17 +31,29 @@ fn assert_serves_page(client: &Host, address: &str) {
 #[test]
 fn compose_lan_examples_are_reachable() {
     let lan = Lan::new().unwrap();
+    run_compose_lan_examples(&lan, &Node::with_package(&lan.host1));
+}
+
+#[test]
+fn compose_lan_examples_work_with_debians_compose() {
+    let lan = Lan::new().unwrap();
     let host = Node::with_package(&lan.host1);
+    host.ok(&format!("rm -f {}", Machine::CURRENT_COMPOSE));
+    assert!(host.ok("docker compose version --short").starts_with("2."));
+    run_compose_lan_examples(&lan, &host);
+}
+
+fn run_compose_lan_examples(lan: &Lan, host: &Node<'_>) {
     host.start_docker();
 
-    compose_up(&host, "examples/compose/dhcp.yaml");
+    compose_up(host, "examples/compose/dhcp.yaml");
     let address = host.ok("docker compose exec web hostname -i");
     assert_serves_page(&lan.laptop, &address);
     host.ok("docker compose down && docker compose up -d");
     assert_serves_page(&lan.laptop, &address);
     host.ok("docker compose down");
 
-    compose_up(&host, "examples/compose/static-ip.yaml");
+    compose_up(host, "examples/compose/static-ip.yaml");
     assert_serves_page(&lan.laptop, "192.168.1.210");
     assert_serves_page(&lan.host1, "192.168.1.210");
     host.ok("trunkline check");

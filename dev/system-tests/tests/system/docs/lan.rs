@@ -64,6 +64,7 @@ impl<'h> Node<'h> {
 
     fn boot_sharing(host: &'h Host, shared: &[PathBuf]) -> Self {
         let machine = Machine::boot_sharing(host, shared).unwrap();
+        machine.install_current_compose().unwrap();
         Self { name: host.name(), machine, directory: Path::new("/root"), environment: Vec::new() }
     }
 

@@ -120,6 +120,7 @@ impl<'h> Server<'h> {
         self.node.write("/etc/systemd/system/web.service", WEB_UNIT);
         self.node.write("/srv/www/index.html", "h0");
         self.node.set_up_with(&["docker"], "web")?;
+        self.node.machine.install_current_compose().unwrap();
         self.node.machine.start_resolved().unwrap();
         recipes::import_images(&self.node.machine);
         for project in PROJECTS {
