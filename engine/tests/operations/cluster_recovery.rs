@@ -79,12 +79,25 @@ fn at(address: &EndpointView) -> EndpointSpec {
 
 /// Attaches as soon as the store is usable. Hosts list the store again whenever the epoch's keys change.
 fn attach(host: &TestHost, sandbox: &str, endpoint: &EndpointSpec) -> EndpointView {
-    let attached = Mutex::new(None);
-    until("the attach succeeds", || {
-        *attached.lock().unwrap() = host.attach_as("n", sandbox, endpoint.clone()).ok();
-        attached.lock().unwrap().is_some()
-    });
-    attached.into_inner().unwrap().unwrap()
+    testkit::until_ok("the attach succeeds", || host.attach_as("n", sandbox, endpoint.clone()))
+}
+
+/// Starts `c0` on the first of two hosts, which then misses a `disaster` that loses the container's records.
+///
+/// The second host has written nothing since the backup and does not use the network, so it cannot restore them.
+fn forget_container(cluster: &Cluster, disaster: Disaster) -> EndpointView {
+    let [owner, other] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("n", NET, &[]);
+    let backup = cluster.server.snapshot();
+    let running = owner.attach("n", "c0").unwrap();
+    await_last_write(cluster, other);
+    owner.disconnect_store();
+    disaster.strike(cluster, &backup);
+
+    await_epoch(other, 2);
+    assert_eq!(cluster.records(), [], "{disaster:?}: the store must have lost the container");
+    assert_eq!(other.engine().endpoints(), [], "{disaster:?}: the other host must not know the container");
+    running
 }
 
 fn assert_healthy(cluster: &Cluster, running: &[&EndpointView]) {
@@ -96,22 +109,16 @@ fn assert_healthy(cluster: &Cluster, running: &[&EndpointView]) {
     for host in &cluster.hosts {
         until(&format!("{} has no findings", host.name), || host.findings().is_empty());
     }
-    until("all hosts converge", || cluster.differences("n").is_empty());
+    until!("all hosts converge", cluster.differences("n").is_empty());
     cluster.assert_claims();
 }
 
-/// The other host has written nothing since the backup and does not use the network, so it has no cached endpoints.
 #[test]
 fn address_of_late_host_is_not_allocated_again() {
     for disaster in Disaster::ALL {
         let cluster = Cluster::new(2);
         let [owner, other] = &cluster.hosts[..] else { unreachable!() };
-        cluster.overlay("n", NET, &[]);
-        let backup = cluster.server.snapshot();
-        let running = owner.attach("n", "c0").unwrap();
-        await_last_write(&cluster, other);
-        owner.disconnect_store();
-        disaster.strike(&cluster, &backup);
+        let running = forget_container(&cluster, disaster);
         let new = attach(other, "d0", &EndpointSpec::default());
         assert_ne!(new.addresses, running.addresses, "{disaster:?}");
         let epoch = other.engine().status().store_epoch.unwrap();
@@ -159,7 +166,7 @@ fn hosts_wait_for_host_that_joined_after_backup() {
     // A host that has neither a lease nor a responding VTEP would rightly count as failed.
     a.kernel.set_answering(b.vtep, true);
     let remote = attach(b, "d0", &EndpointSpec::default());
-    until("host a knows the new host", || a.has_peer("n", &remote) && a.engine().hosts().len() == 2);
+    until!("host a knows the new host", a.has_peer("n", &remote) && a.engine().hosts().len() == 2);
     await_last_write(&cluster, a);
     b.disconnect_store();
     Disaster::BumpedSnapshot.strike(&cluster, &backup);
@@ -188,19 +195,28 @@ fn attach_waits_for_hold_to_end() {
     assert_eq!(a.engine().store_epoch().map(|epoch| (epoch.number, epoch.late_hosts)), Some((2, 1)));
 }
 
+/// An attach adds its network to the open watch. If that still led to the replaced store, the host would learn of
+/// containers that the restore has lost, which no real server can tell it.
+#[test]
+fn watch_on_a_replaced_store_delivers_nothing() {
+    let cluster = Cluster::new(1);
+    let before = cluster.server.store().list("").unwrap().1;
+    cluster.server.store().commit(Txn::new().put("lost/", "")).unwrap();
+    let mut watch = cluster.hosts[0].shared_store().watch("other/", Some(before)).unwrap();
+
+    cluster.server.replace();
+    watch.scope().unwrap().add("lost/", before);
+    assert!(watch.recv_timeout(Duration::from_millis(100)).unwrap().is_none_or(|batch| batch.events.is_empty()));
+}
+
 #[test]
 fn older_container_keeps_address_that_was_assigned_twice() {
     let cluster = Cluster::new(2);
     let [owner, other] = &cluster.hosts[..] else { unreachable!() };
-    cluster.overlay("n", NET, &[]);
-    let backup = cluster.server.snapshot();
-    let running = owner.attach("n", "c0").unwrap();
-    await_last_write(&cluster, other);
-    owner.disconnect_store();
-    Disaster::Snapshot.strike(&cluster, &backup);
+    let running = forget_container(&cluster, Disaster::Snapshot);
     attach(other, "d0", &at(&running));
     owner.reconnect_store();
-    until("the newer container is disconnected", || other.links_in("d0").is_empty());
+    until!("the newer container is disconnected", other.links_in("d0").is_empty());
     assert!(codes(other).contains(&FindingCode::EndpointEvicted));
     other.kernel.destroy_namespace(&other.kernel_namespace("d0").unwrap());
     assert_healthy(&cluster, &[&running]);
@@ -301,7 +317,7 @@ fn old_store_is_refused_until_it_is_promoted() {
     for restart in [false, true] {
         for host in &cluster.hosts {
             restart.then(|| host.restart());
-            until("the host refuses the old store", || state(host) == "stale");
+            until!("the host refuses the old store", state(host) == "stale");
             assert_error(&host.attach("n", "new").unwrap_err(), ErrorCode::StoreStale, &["epoch 1", "epoch 2"]);
             assert!(codes(host).contains(&FindingCode::StoreStale));
             assert_eq!(host.local_endpoints().len(), 1);
@@ -357,11 +373,11 @@ fn attach_is_retried_after_lost_response() {
     a.engine().bind_network(&binding).unwrap();
     for (takes_effect, last) in [(false, 10), (true, 20)] {
         let during_election = |operation: &(dyn Fn() + Sync)| {
-            until("the store is reachable", || state(a) == "reachable");
+            until!("the store is reachable", state(a) == "reachable");
             a.connection.lose_next_response(takes_effect);
             std::thread::scope(|scope| {
                 let running = scope.spawn(operation);
-                until("the response is lost", || state(a) == "unreachable" || running.is_finished());
+                until!("the response is lost", state(a) == "unreachable" || running.is_finished());
                 a.connection.set(Condition::Healthy);
             });
         };
