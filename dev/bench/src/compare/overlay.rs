@@ -109,7 +109,8 @@ pub(super) fn measure(lab: &Lab, progress: &Progress, rounds: u16) -> Result<Vec
 
 /// Turns off br_netfilter on a Swarm host and in the namespaces of its overlays, where Docker leaves it on.
 fn turn_off_bridge_filter(host: &Host) -> Result<(), Error> {
-    let namespaces = "$(findmnt -rn -t nsfs -o TARGET | grep /netns/1-)";
+    // Docker 29.10 has moved these namespaces into a directory of their own.
+    let namespaces = "$(findmnt -rn -t nsfs -o TARGET | grep -E '/netns/(1-|overlay/)')";
     lab::shell(host, NO_BRIDGE_FILTER)?;
     lab::shell(host, &format!("all={namespaces}; for n in $all; do nsenter --net=$n sh -ec '{NO_BRIDGE_FILTER}'; done"))
 }
