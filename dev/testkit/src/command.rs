@@ -13,9 +13,9 @@ use rustix::io::Errno;
 use rustix::process::{Signal, chdir, getppid, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::Error;
 use crate::mounts::Mounts;
 use crate::namespace::Sandbox;
+use crate::{Error, wait};
 
 /// The exit status and captured output of a process.
 #[derive(Debug, Clone)]
@@ -116,12 +116,14 @@ pub(crate) fn run(host: &str, mut command: Command) -> Result<Output, Error> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = |source| Error::Program { program, host: host.to_owned(), source };
     let output = command.output().map_err(failed)?;
-    Ok(Output {
+    let output = Output {
         command: command_line,
         status: output.status,
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-    })
+    };
+    wait::report(&output);
+    Ok(output)
 }
 
 /// Formats a command as a shell command line.

@@ -83,7 +83,7 @@ pub use server::{
 };
 pub use service::Listener;
 pub use switch::{Port, Switch, SwitchPort};
-pub use wait::{until, until_eq, wait_for};
+pub use wait::{seen, until, until_eq, until_ok, wait_for};
 pub use web_server::WebServer;
 
 /// Returns the path of a file that `cargo xtask setup` puts in the cache.

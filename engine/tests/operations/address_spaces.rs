@@ -81,7 +81,7 @@ fn lan_address_space_is_shared_across_hosts() {
     create(b, "two", "192.0.2.0/25", "eth1");
     await_network("two");
     let first = address(&a.attach("one", "a1").unwrap());
-    until("host b observes the change", || b.engine().endpoints().len() == 1);
+    until!("host b observes the change", b.engine().endpoints().len() == 1);
     assert_eq!(b.attach_as("two", "b1", fixed(&first)).unwrap_err().kind(), Kind::Conflict);
     assert_ne!(address(&b.attach("two", "b1").unwrap()), first);
 
@@ -89,7 +89,7 @@ fn lan_address_space_is_shared_across_hosts() {
     create(a, "other", NET, "eth0.5");
     await_network("other");
     assert_eq!(address(&a.attach_as("other", "a2", fixed(&first)).unwrap()), first);
-    until("host c observes the change", || c.engine().endpoints().len() == 3);
+    until!("host c observes the change", c.engine().endpoints().len() == 3);
     assert_eq!(c.attach_as("other", "c1", fixed(&first)).unwrap_err().kind(), Kind::Conflict);
     let next = address(&c.attach("other", "c1").unwrap());
     assert!(next != first, "{next}");
@@ -133,7 +133,7 @@ fn claims_survive_removal_of_another_network_on_same_lan() {
         cluster.await_network(name);
     }
     let first = address(&a.attach("bb", "c").unwrap());
-    until("host b observes the change", || b.engine().endpoints().len() == 1);
+    until!("host b observes the change", b.engine().endpoints().len() == 1);
     a.engine().remove_network("aa").unwrap();
     until("host b observes the network removal", || !b.has_network("aa"));
     assert_ne!(address(&b.attach("bb", "d").unwrap()), first);

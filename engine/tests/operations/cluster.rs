@@ -26,7 +26,7 @@ fn overlay_peers_are_programmed_before_any_traffic() {
     assert_eq!(b.engine().network("demonet").unwrap().vni.map(|v| v.to_string()).as_deref(), Some("256"));
     assert!((a.namespaces(), b.namespaces()) == (0, 0), "no namespace should exist before the first attach");
     let c0 = a.attach("demonet", "c0").unwrap();
-    until("host b observes c0", || b.engine().endpoints().len() == 1);
+    until!("host b observes c0", b.engine().endpoints().len() == 1);
     assert!(b.peers("demonet").is_none(), "a host without an endpoint has no namespace");
     let d0 = b.attach("demonet", "d0").unwrap();
     assert!(b.has_peer("demonet", &c0), "attach should program existing peers");
@@ -52,11 +52,11 @@ fn overlay_peers_are_programmed_before_any_traffic() {
     }
     b.detach("demonet", "d0").unwrap();
     assert_eq!(b.namespaces(), 0, "the last detach should delete the namespace");
-    until("a's tables are empty", || a.peers("demonet").unwrap().is_empty());
+    until!("a's tables are empty", a.peers("demonet").unwrap().is_empty());
     let error = b.engine().remove_network("demonet").unwrap_err();
     assert_error(&error, ErrorCode::NetworkInUse, &[]);
     a.detach("demonet", "c0").unwrap();
-    until("host b observes the change", || b.engine().endpoints().is_empty());
+    until!("host b observes the change", b.engine().endpoints().is_empty());
     b.engine().remove_network("demonet").unwrap();
     until("host a observes the change", || !a.has_network("demonet"));
     cluster.assert_no_leaks();
@@ -69,7 +69,7 @@ fn overlay_subnets_and_options_apply_on_every_host() {
     let options = [("com.docker.network.driver.overlay.vxlanid_list", "4242"), ("mtu", "1400"), ("vxlan_port", "8472")];
     cluster.overlay("six", &["10.9.0.0/24", "10.10.0.0/24", "fd00:9::/64"], &options);
     let c0 = a.attach("six", "c0").unwrap();
-    until("host b observes the change", || b.engine().endpoints().len() == 1);
+    until!("host b observes the change", b.engine().endpoints().len() == 1);
     let second = EndpointSpec { ip: Some("10.10.0.77".into()), ..EndpointSpec::default() };
     let d0 = b.attach_as("six", "d0", second).unwrap();
     assert_eq!((c0.addresses.len(), d0.addresses.len()), (2, 2));
@@ -111,11 +111,11 @@ fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     });
     // Manual changes to the egress links are reverted too.
     a.kernel.flush_host_addresses("trunkline-gw");
-    until("the bridge has its addresses again", || a.findings().is_empty());
+    until!("the bridge has its addresses again", a.findings().is_empty());
     a.kernel.change_host_link("tl-gw0", |link| link.master = None);
-    until("the bridge port is reattached", || a.findings().is_empty());
+    until!("the bridge port is reattached", a.findings().is_empty());
     a.kernel.change_host_link("trunkline-gw", |link| link.up = false);
-    until("the bridge is up again", || a.findings().is_empty());
+    until!("the bridge is up again", a.findings().is_empty());
     assert!(rules.contains("dport { 4789"), "{rules}");
     let bridge = a.kernel.host_link(&"trunkline-gw".parse().unwrap()).unwrap().unwrap();
     let store_ip: std::net::IpAddr = [172, 31, 5, 5].into();
@@ -144,10 +144,10 @@ fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
     let degraded = || audit(&a.engine()).iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
     a.kernel.block_forwarding(&["dropped by a foreign chain"]);
-    until("check reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);
+    until!("check reports blocked egress", degraded() == [FindingCode::EgressBlocked]);
     assert_eq!(a.findings(), [format!("host {}: dropped by a foreign chain [egress_blocked]", a.name)]);
     a.kernel.block_forwarding(&[]);
-    until("check passes", || degraded().is_empty());
+    until!("check passes", degraded().is_empty());
     a.detach("open", "c0").unwrap();
     a.kernel.block_forwarding(&["dropped by a foreign chain"]);
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
@@ -204,12 +204,12 @@ fn overlay_is_repaired_after_manual_changes() {
     cluster.converge("n");
     for link in ["vxlan0", "br0", "veth0"] {
         a.kernel.remove_link(&overlay_netns.id, link);
-        until("the link is re-created", || a.findings().is_empty());
+        until!("the link is re-created", a.findings().is_empty());
         cluster.converge("n");
     }
     // Deleting the entire overlay namespace also triggers a repair.
     a.kernel.destroy_namespace(&overlay_netns.id);
-    until("the namespace is re-created", || a.namespaces() == 1 && a.findings().is_empty());
+    until!("the namespace is re-created", a.namespaces() == 1 && a.findings().is_empty());
     cluster.converge("n");
     assert_eq!(a.links_in("c0").len(), 2);
 }
@@ -222,16 +222,16 @@ fn macvlan_shares_address_space_and_creates_parent_on_each_host() {
     cluster.await_network("lan");
     assert_eq!(b.host_links(), ["eth0", "lo"]);
     let c0 = a.attach("lan", "c0").unwrap();
-    until("host b observes the change", || b.engine().endpoints().len() == 1);
+    until!("host b observes the change", b.engine().endpoints().len() == 1);
     let d0 = b.attach("lan", "d0").unwrap();
     assert_ne!(c0.addresses, d0.addresses);
     assert_eq!(b.host_links(), ["eth0", "eth0.30", "lo"]);
     assert_eq!((a.findings(), b.findings()), (vec![], vec![]));
     a.detach("lan", "c0").unwrap();
     b.detach("lan", "d0").unwrap();
-    until("host a observes the change", || a.engine().endpoints().is_empty());
+    until!("host a observes the change", a.engine().endpoints().is_empty());
     a.engine().remove_network("lan").unwrap();
-    until("b's parent is gone", || b.host_links() == ["eth0", "lo"]);
+    until!("b's parent is gone", b.host_links() == ["eth0", "lo"]);
     cluster.assert_no_leaks();
 }
 

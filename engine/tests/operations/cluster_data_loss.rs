@@ -19,10 +19,10 @@ fn data_plane(hosts: &[TestHost]) -> DataPlane {
 }
 
 fn await_recovery(cluster: &Cluster, records: usize) {
-    until("all records are restored", || cluster.records().len() == records);
-    until("all hosts converge", || cluster.differences("n").is_empty());
+    until!("all records are restored", cluster.records().len() == records);
+    until!("all hosts converge", cluster.differences("n").is_empty());
     for host in &cluster.hosts {
-        until("check reports no findings", || host.findings().is_empty());
+        until!("check reports no findings", host.findings().is_empty());
     }
     cluster.assert_claims();
 }
@@ -50,9 +50,9 @@ fn peers_restore_records_of_stopped_host() {
     cluster.converge("n");
     b.stop();
     cluster.server.restore(&copy);
-    until("the record of d0 is restored", || cluster.records().iter().any(|e| e.id == d0.id));
+    until!("the record of d0 is restored", cluster.records().iter().any(|e| e.id == d0.id));
     let requested = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
-    until("attach succeeds again", || a.attach("n", "c0").is_ok());
+    until!("attach succeeds again", a.attach("n", "c0").is_ok());
     assert!(a.attach_as("n", "thief", requested).is_err());
     b.start();
     assert_eq!((b.local_endpoints().len(), b.links_in("d0").len()), (1, 2));
@@ -78,7 +78,7 @@ fn manually_deleted_records_are_restored() {
         let before = data_plane(&cluster.hosts);
         cluster.server.delete(prefixes);
         await_recovery(&cluster, 3);
-        until("the peer tables are restored", || data_plane(&cluster.hosts) == before);
+        until!("the peer tables are restored", data_plane(&cluster.hosts) == before);
         until("all hosts report each other as alive", || {
             cluster.hosts.iter().all(|h| {
                 let all = h.engine().hosts();
@@ -115,7 +115,7 @@ fn hosts_repopulate_empty_replacement_store() {
         }
         await_recovery(&cluster, 3);
         // A host that recovers late is missing from the other hosts' peer tables until then.
-        until("the peer tables are restored", || data_plane(&cluster.hosts) == before);
+        until!("the peer tables are restored", data_plane(&cluster.hosts) == before);
         let d1 = cluster.hosts[1].attach("n", "d1").unwrap();
         cluster.converge("n");
         assert!(cluster.hosts[0].has_peer("n", &d1));
@@ -141,7 +141,7 @@ fn host_restores_records_deleted_while_it_was_offline() {
         let related: Vec<&str> = keys.iter().filter(related).map(String::as_str).collect();
         assert_eq!(related.len(), 3);
         cluster.server.delete(&related);
-        until("another host observes the deletion", || cluster.hosts[0].engine().endpoints().len() == 2);
+        until!("another host observes the deletion", cluster.hosts[0].engine().endpoints().len() == 2);
         if down {
             b.start();
         } else {
@@ -164,11 +164,11 @@ fn newer_endpoint_is_detached_when_an_address_was_assigned_twice() {
     let keys = cluster.server.keys();
     let related = |k: &&String| k.contains(&id) || k.contains(&name) || k.ends_with(&address);
     cluster.server.delete(&keys.iter().filter(related).map(String::as_str).collect::<Vec<_>>());
-    until("host a observes the change", || a.engine().endpoints().len() == 2);
+    until!("host a observes the change", a.engine().endpoints().len() == 2);
     let requested = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
     a.attach_as("n", "c1", requested).unwrap();
     b.start();
-    until("the newer endpoint is detached", || a.local_endpoints().len() == 1 && a.links_in("c1").is_empty());
+    until!("the newer endpoint is detached", a.local_endpoints().len() == 1 && a.links_in("c1").is_empty());
     assert!(audit(&a.engine()).iter().any(|found| found.code == model::FindingCode::EndpointEvicted));
     a.kernel.destroy_namespace(&a.kernel_namespace("c1").unwrap());
     await_recovery(&cluster, 3);
@@ -181,7 +181,7 @@ fn newer_endpoint_is_detached_when_an_address_was_assigned_twice() {
     let requested = EndpointSpec { name: e0.name.clone(), ..EndpointSpec::default() };
     cluster.hosts[2].stop();
     cluster.server.delete(&keys.iter().filter(related).map(String::as_str).collect::<Vec<_>>());
-    until("host a observes the change", || a.engine().endpoints().len() == 2);
+    until!("host a observes the change", a.engine().endpoints().len() == 2);
     a.attach_as("n", "c2", requested).unwrap();
     cluster.hosts[2].start();
     await_recovery(&cluster, 4);

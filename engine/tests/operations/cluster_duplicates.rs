@@ -32,7 +32,7 @@ fn rebuilt_host_is_removed_by_name() {
         let (cluster, old) = Cluster::with_two_endpoints();
         let [observer, predecessor] = &cluster.hosts[..] else { unreachable!() };
         let successor = TestHost::named("host2", number, &cluster.server);
-        until("both hosts are listed", || observer.engine().hosts().len() == 3);
+        until!("both hosts are listed", observer.engine().hosts().len() == 3);
         // The successor is listed before it has a lease.
         until("the error lists both IDs", || {
             observer.engine().remove_host("host2").unwrap_err().to_string().contains(old.host.short())
@@ -62,8 +62,8 @@ fn rebuilt_host_is_removed_by_name() {
             });
             continue;
         }
-        until("the predecessor has failed", || status() == HostState::Failed);
-        until("the predecessor is removed", || observer.engine().remove_host("host2").is_ok_and(|h| h.id == old.host));
+        until!("the predecessor has failed", status() == HostState::Failed);
+        until!("the predecessor is removed", observer.engine().remove_host("host2").is_ok_and(|h| h.id == old.host));
         assert!(observer.engine().hosts().iter().any(|host| host.vtep == Some(successor.vtep)));
         assert_eq!(cluster.records().len(), 1);
     }

@@ -81,7 +81,7 @@ fn each_host_gets_distinct_addresses() {
             host.engine().disconnect("lan", &Target::Sandbox(endpoint.name)).unwrap();
         }
     }
-    until("all hosts observe the removal", || c.engine().endpoints().is_empty());
+    until!("all hosts observe the removal", c.engine().endpoints().is_empty());
     c.engine().remove_network("lan").unwrap();
     cluster.assert_no_leaks();
 }
@@ -162,12 +162,12 @@ fn lost_host_access_records_are_restored() {
     let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("host-access/")).count();
     // Restore a backup that predates the host-access record of b.
     cluster.server.restore(&copy);
-    until("the records of host b are restored", || record_count() == 2 && cluster.records().len() == 2);
+    until!("the records of host b are restored", record_count() == 2 && cluster.records().len() == 2);
     assert_consistent(&cluster);
     assert_eq!((host_addresses(b), b.kernel.counts().links_deleted), (before.clone(), deleted));
     // Delete only the host-access records and leave their claims.
     cluster.server.delete(&["host-access/"]);
-    until("the host-access records are restored", || record_count() == 2);
+    until!("the host-access records are restored", record_count() == 2);
     until("both hosts have host-access addresses", || {
         host_addresses(a).len() == 2 && host_addresses(b) == before && has_link(a) && has_link(b)
     });

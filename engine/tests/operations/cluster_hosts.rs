@@ -44,7 +44,7 @@ fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let connections = queries::connect(a, &[b]);
     b.disconnect_store();
-    until("b is unknown", || status(a, b) == Some(HostState::Unknown));
+    until!("b is unknown", status(a, b) == Some(HostState::Unknown));
     std::thread::sleep(TTL * 3);
     assert!(status(a, b) == Some(HostState::Unknown), "the daemon of b still responds");
     assert!(a.has_peer("n", &d0), "the daemon of b still responds");
@@ -59,15 +59,15 @@ fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     assert!(status(a, b) == Some(HostState::Unknown), "b still responds to probes");
     assert!(a.has_peer("n", &d0), "b still responds to probes");
     a.kernel.set_answering(b.vtep, false);
-    until("b is failed", || status(a, b) == Some(HostState::Failed));
+    until!("b is failed", status(a, b) == Some(HostState::Failed));
     until!(a.peers("n").unwrap().is_empty());
     // The VTEP responds again, as it would after a brief partition with the containers still running.
     a.kernel.set_answering(b.vtep, true);
     let error = a.engine().remove_host(&b.name).unwrap_err();
     assert_error(&error, ErrorCode::HostActive, &["cluster remove --force"]);
-    until("the peer entries of b are restored", || a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
+    until!("the peer entries of b are restored", a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
     a.kernel.set_answering(b.vtep, false);
-    until("b is failed again", || status(a, b) == Some(HostState::Failed));
+    until!("b is failed again", status(a, b) == Some(HostState::Failed));
     let found = audit(&a.engine());
     assert!(found.iter().any(|found| found.code == FindingCode::HostUnreachable && found.name == b.name), "{found:?}");
     let error = a.engine().remove_network("n").unwrap_err();
@@ -81,7 +81,7 @@ fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     assert_eq!(a.attach_as("n", "c1", requested).unwrap_err().kind(), Kind::Conflict);
     cluster.assert_claims();
     b.start();
-    until("b is alive again", || status(a, b) == Some(HostState::Alive) && a.has_peer("n", &d0));
+    until!("b is alive again", status(a, b) == Some(HostState::Alive) && a.has_peer("n", &d0));
     cluster.converge("n");
 }
 
@@ -230,7 +230,7 @@ fn hosts_get_time_to_reregister_after_outage() {
     assert!(a.has_peer("n", &d0));
     let failed = a.engine().events_since(model::Timestamp(0)).into_iter().filter(|e| e.action == "failed").count();
     assert_eq!(failed, 0);
-    until("both hosts are alive", || status(a, b) == Some(HostState::Alive) && status(b, a) == Some(HostState::Alive));
+    until!("both hosts are alive", status(a, b) == Some(HostState::Alive) && status(b, a) == Some(HostState::Alive));
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     // Stop only the daemon on b. Its container keeps running.
     a.kernel.set_answering(b.vtep, true);
     b.stop();
-    until("b is unknown", || status(a, b) == Some(HostState::Unknown));
+    until!("b is unknown", status(a, b) == Some(HostState::Unknown));
     let error = a.engine().remove_host(&b.name).unwrap_err();
     assert_error(&error, ErrorCode::HostActive, &["cluster remove --force"]);
     a.engine().force_remove_host(&b.name).unwrap();
@@ -267,7 +267,7 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     // The container is reported for as long as it runs without its interface, even after a restart of the daemon.
     b.restart();
     let codes = || audit(&b.engine()).iter().map(|finding| finding.code).collect::<Vec<_>>();
-    until("check reports the container", || codes() == [model::FindingCode::EndpointEvicted]);
+    until!("check reports the container", codes() == [model::FindingCode::EndpointEvicted]);
     b.kernel.destroy_namespace(&d0.namespace);
     until("check reports no findings", || cluster.hosts.iter().all(|h| h.findings().is_empty()));
     b.engine().gc(false).unwrap();
@@ -279,8 +279,8 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     until("b is missing", || is_missing(a, b));
     a.engine().force_remove_host(&b.name).unwrap();
     b.reconnect_store();
-    until("host b releases its endpoints", || b.links_in("d1").is_empty() && b.local_endpoints().is_empty());
-    until("b is alive again", || status(a, b) == Some(HostState::Alive));
+    until!("host b releases its endpoints", b.links_in("d1").is_empty() && b.local_endpoints().is_empty());
+    until!("b is alive again", status(a, b) == Some(HostState::Alive));
     cluster.converge("n");
     cluster.assert_claims();
     let has_removal_record = || cluster.server.keys().iter().any(|k| k.starts_with("removed-host/"));
@@ -305,12 +305,12 @@ fn stale_removal_record_from_backup_is_ignored() {
     let copy = cluster.server.snapshot();
     assert!(copy.iter().any(|e| e.key.starts_with("removed-host/")));
     b.start();
-    until("host b releases its endpoints", || b.local_endpoints().is_empty());
+    until!("host b releases its endpoints", b.local_endpoints().is_empty());
     b.attach("n", "d1").unwrap();
     cluster.converge("n");
     let deleted = b.kernel.counts().links_deleted;
     cluster.server.restore(&copy);
-    until("the record of d1 is restored", || cluster.records().len() == 1);
+    until!("the record of d1 is restored", cluster.records().len() == 1);
     let has_removal_record = || cluster.server.keys().iter().any(|k| k.starts_with("removed-host/"));
     until("the removal record is deleted", || !has_removal_record());
     cluster.converge("n");
@@ -345,7 +345,7 @@ fn lazy_overlay_programs_peers_on_demand() {
     a.attach("n", "c0").unwrap();
     let d0 = b.attach("n", "d0").unwrap();
     let d1 = b.attach("n", "d1").unwrap();
-    until("host a observes the change", || a.engine().endpoints().len() == 3);
+    until!("host a observes the change", a.engine().endpoints().len() == 3);
     let overlay_netns = a.overlay_netns("n").unwrap();
     assert!(a.peers("n").unwrap().is_empty());
     let link = "vxlan0".parse().unwrap();
@@ -355,10 +355,10 @@ fn lazy_overlay_programs_peers_on_demand() {
     until("d0 is resolved", || a.has_peer("n", &d0));
     assert_eq!(a.peers("n").unwrap().len(), 2, "only d0 should be programmed");
     a.kernel.miss(&overlay_netns.id, &link, kernel::MissTarget::Mac(d1.mac.unwrap()));
-    until("d1's MAC is resolved", || a.peers("n").unwrap().len() == 3);
+    until!("d1's MAC is resolved", a.peers("n").unwrap().len() == 3);
     assert_eq!(a.findings(), [""; 0]);
     b.detach("n", "d0").unwrap();
-    until("the entries of d0 are removed", || a.peers("n").unwrap().len() == 1);
+    until!("the entries of d0 are removed", a.peers("n").unwrap().len() == 1);
     // A host that is cut off from the store learns of new endpoints from their own hosts.
     let connections = queries::connect(a, &[b]);
     miss("10.9.0.99");
@@ -432,7 +432,7 @@ fn replayed_and_spoofed_gossip_events_are_ignored() {
     b.attach_as("n", "moved", requested()).unwrap();
     cluster.converge("n");
     b.detach("n", "moved").unwrap();
-    until("the address is free", || c.attach_as("n", "moved", requested()).is_ok());
+    until!("the address is free", c.attach_as("n", "moved", requested()).is_ok());
     let d0 = b.attach("n", "d0").unwrap();
     cluster.converge("n");
     let recorded = gossip.sent.lock().unwrap().clone();
@@ -463,7 +463,7 @@ fn replayed_and_spoofed_gossip_events_are_ignored() {
     deliver(&format!("{new}|join 10.9.0.50 255.255.255.0 02:42:0a:09:00:32\n1000 9"));
     assert_eq!(a.peers("n").unwrap().len(), before.len() + 2);
     a.reconnect_store();
-    until("gossip-only peers are pruned", || a.peers("n").unwrap() == before);
+    until!("gossip-only peers are pruned", a.peers("n").unwrap() == before);
 }
 
 /// All hosts use the key that the first host generates, even after an offline restart. A deleted key is regenerated.
@@ -518,7 +518,7 @@ fn moved_address_converges_to_latest_revision() {
     for round in 0..20 {
         let (from, to) = if round % 2 == 0 { (b, c) } else { (c, b) };
         from.detach("n", "m").unwrap();
-        until("the address is free", || to.attach_as("n", "m", requested()).is_ok());
+        until!("the address is free", to.attach_as("n", "m", requested()).is_ok());
     }
     cluster.converge("n");
     a.engine().gc(false).unwrap();

@@ -40,9 +40,9 @@ fn outage_keeps_endpoints_and_defers_release() {
     assert_eq!(b.engine().endpoints().len(), 3, "the release should be deferred");
     a.reconnect_store();
     cluster.converge("n");
-    until("host b observes the change", || b.engine().endpoints().len() == 2);
+    until!("host b observes the change", b.engine().endpoints().len() == 2);
     cluster.assert_claims();
-    until("check reports no findings", || a.findings().is_empty());
+    until!("check reports no findings", a.findings().is_empty());
     // The detached endpoint's address can be reused.
     let requested = EndpointSpec { ip: Some("10.9.0.2".into()), ..EndpointSpec::default() };
     b.attach_as("n", "d1", requested).unwrap();
@@ -115,13 +115,13 @@ fn claimed_address_is_reused_during_outage() {
             a.reconnect_store();
         }
         let remaining = usize::from(!detach_again);
-        until("the deferred writes are committed", || cluster.records().len() == 1 + remaining);
+        until!("the deferred writes are committed", cluster.records().len() == 1 + remaining);
         cluster.converge("n");
         cluster.assert_claims();
         assert_eq!(a.local_endpoints().len(), remaining, "{case}");
         assert_eq!(a.links_in("c1").len(), 2 * remaining, "{case}");
         until!(a.is_published());
-        until("check reports no findings", || a.findings().is_empty() && a.intents() == 0);
+        until!("check reports no findings", a.findings().is_empty() && a.intents() == 0);
         if !detach_again {
             a.detach("n", "c1").unwrap();
         }
@@ -202,8 +202,8 @@ fn endpoints_recreated_offline_survive_reconnect() {
             a.local_endpoints().into_iter().map(|e| e.name).filter(|name| !name.starts_with("ep-")).collect()
         };
         let kept = ["t0", "t1", "t2", "t3"].map(str::to_owned).into();
-        until("the endpoint with the conflicting name is renamed", || names() == kept);
-        until("check reports no findings", || a.findings().is_empty() && a.intents() == 0);
+        until!("the endpoint with the conflicting name is renamed", names() == kept);
+        until!("check reports no findings", a.findings().is_empty() && a.intents() == 0);
         // A name released during an outage can be reused immediately after reconnecting.
         a.disconnect_store();
         a.detach("n", "t1").unwrap();
@@ -267,10 +267,10 @@ fn docker_starts_containers_during_outage() {
         cluster.converge("n");
         cluster.assert_claims();
         assert_eq!(a.local_endpoints().len(), 2);
-        until("check reports no findings", || a.findings().is_empty() && a.intents() == 0);
+        until!("check reports no findings", a.findings().is_empty() && a.intents() == 0);
         a.detach("n", "c").unwrap();
         clean_up("third", current[0]);
-        until("all endpoints are released", || b.engine().endpoints().is_empty());
+        until!("all endpoints are released", b.engine().endpoints().is_empty());
         a.engine().unbind_network(NETWORK).unwrap();
         b.engine().remove_network("n").unwrap();
         until("all hosts observe the removal", || !a.has_network("n"));
@@ -402,7 +402,7 @@ fn address_is_reused_again_after_lost_commit_response() {
         cluster.assert_claims();
         assert!(a.local_endpoints().iter().any(|e| e.id == last.id), "restart {restart}");
         assert!(a.links_in("c2").len() == 2, "restart {restart}");
-        until("check reports no findings", || a.findings().is_empty() && a.intents() == 0);
+        until!("check reports no findings", a.findings().is_empty() && a.intents() == 0);
     }
 }
 
@@ -431,10 +431,10 @@ fn lost_attach_or_detach_response_leaks_nothing() {
             // The address must not be reused, because it may be unclaimed or belong to another host by now.
             assert!(a.attach("n", "c1").is_err(), "{case}");
             a.reconnect_store();
-            until("only d0 is left", || cluster.records().len() == 1);
+            until!("only d0 is left", cluster.records().len() == 1);
             cluster.converge("n");
             cluster.assert_claims();
-            until("check reports no findings", || a.findings().is_empty() && a.intents() == 0);
+            until!("check reports no findings", a.findings().is_empty() && a.intents() == 0);
             assert_eq!(a.namespaces(), 0, "{case}");
             a.attach("n", "c2").unwrap();
             cluster.converge("n");
@@ -454,7 +454,7 @@ fn network_creation_rolls_back_after_lost_response() {
             a.intents() == 0 && cluster.server.keys().iter().all(|k| !k.starts_with("network"))
         });
         // Host b rejects the name until its watch has delivered the deletion.
-        until("the name is free", || b.engine().create_network(&spec("overlay", "n", NET, &[])).is_ok());
+        until!("the name is free", b.engine().create_network(&spec("overlay", "n", NET, &[])).is_ok());
         cluster.await_network("n");
         b.attach("n", "d0").unwrap();
         a.attach("n", "c0").unwrap();
@@ -473,7 +473,7 @@ fn engine_starts_from_cached_snapshot_during_outage() {
     cluster.converge("n");
     a.detach("n", "c1").unwrap();
     // The cached snapshot is written asynchronously.
-    until("the cached snapshot is written", || a.local.list("cache/endpoint/").unwrap().0.len() == 2);
+    until!("the cached snapshot is written", a.local.list("cache/endpoint/").unwrap().0.len() == 2);
     a.connection.set(Condition::Disconnected);
     let before = a.kernel.counts();
     a.restart();
@@ -488,7 +488,7 @@ fn engine_starts_from_cached_snapshot_during_outage() {
     a.reconnect_store();
     cluster.converge("n");
     assert!(a.has_peer("n", &d1));
-    until("check reports no findings", || a.findings().is_empty());
+    until!("check reports no findings", a.findings().is_empty());
 }
 
 #[test]
@@ -516,11 +516,11 @@ fn hung_store_does_not_block_local_operations() {
     a.detach("n", "c0").unwrap();
     assert!(!a.connection.has_outwaited_hang.load(Ordering::SeqCst), "an operation waited for a store that is down");
     a.connection.set(Condition::Slow(Duration::from_millis(20)));
-    until("the deferred detach is committed", || cluster.records().len() == 1);
+    until!("the deferred detach is committed", cluster.records().len() == 1);
     a.attach("n", "c3").unwrap();
     cluster.converge("n");
     cluster.assert_claims();
-    until("check reports no findings", || a.findings().is_empty() && a.intents() == 0);
+    until!("check reports no findings", a.findings().is_empty() && a.intents() == 0);
 }
 
 #[test]
@@ -550,7 +550,7 @@ fn hosts_update_store_restored_from_backup() {
     let before = cluster.records().len();
     let peers: Vec<_> = cluster.hosts.iter().map(|h| h.peers("n")).collect();
     cluster.server.restore(&copy);
-    until("every host restores its records", || cluster.records().len() == before);
+    until!("every host restores its records", cluster.records().len() == before);
     until("all hosts converge", || {
         cluster.server.keys().iter().filter(|k| k.starts_with("network/")).count() == 2
             && cluster.differences("n").is_empty()
@@ -567,7 +567,7 @@ fn hosts_update_store_restored_from_backup() {
         cluster.converge(network);
     }
     for host in &cluster.hosts {
-        until("check reports no findings", || host.findings().is_empty());
+        until!("check reports no findings", host.findings().is_empty());
     }
 }
 
@@ -592,7 +592,7 @@ fn operations_fail_fast_when_store_is_unhealthy() {
     assert!(!a.connection.has_outwaited_hang.load(Ordering::SeqCst), "an operation waited for an unhealthy store");
     a.connection.set_health_error(None);
     a.connection.set(Condition::Healthy);
-    until("the deferred detach is committed", || cluster.records().is_empty());
-    until("attach succeeds again", || a.attach("n", "c1").is_ok());
+    until!("the deferred detach is committed", cluster.records().is_empty());
+    until!("attach succeeds again", a.attach("n", "c1").is_ok());
     cluster.converge("n");
 }

@@ -196,13 +196,13 @@ fn racing_network_removal_and_attach_never_both_succeed() {
                 assert_error(removal, ErrorCode::NetworkInUse, &[]);
                 cluster.converge(&name);
                 cluster.hosts[1].detach(&name, "c").unwrap();
-                until("the first host observes the detach", || cluster.hosts[0].engine().endpoints().is_empty());
+                until!("the first host observes the detach", cluster.hosts[0].engine().endpoints().is_empty());
                 cluster.hosts[0].engine().remove_network(&name).unwrap();
             }
             (Ok(()), Err(_)) => {}
             // Both can fail: the removal sees the new endpoint, and the attach sees the deletion marker.
             (Err(_), Err(_)) => {
-                until("the network can be removed", || cluster.hosts[0].engine().remove_network(&name).is_ok());
+                until!("the network can be removed", cluster.hosts[0].engine().remove_network(&name).is_ok());
             }
             (Ok(()), Ok(())) => panic!("both the removal and the attach succeeded"),
         }

@@ -35,7 +35,7 @@ fn host_watches_only_networks_with_local_endpoints() {
     assert!(a.engine().endpoints().iter().all(|other| other.id == first.id || other.addresses != first.addresses));
     a.attach("n", "n4").unwrap();
     a.attach("m", "m2").unwrap();
-    until("host b observes n4", || known() == 3);
+    until!("host b observes n4", known() == 3);
     b.restart();
     assert_eq!(known(), 3);
 }
@@ -68,7 +68,7 @@ fn record_of_an_attach_that_timed_out_is_deleted_after_a_restart() {
     host.stop();
     host.connection.set(Condition::Healthy);
     host.start();
-    until("the record is deleted", || cluster.records().is_empty());
+    until!("the record is deleted", cluster.records().is_empty());
     cluster.assert_claims();
     assert_eq!(host.findings(), [""; 0]);
 }

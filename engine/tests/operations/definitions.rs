@@ -48,7 +48,7 @@ fn changed_definition_updates_network_and_stale_one_does_not() {
         attach(a, "a1", &v1);
         attach(b, "b1", &v1);
         assert_eq!(attach(a, "a2", &v2), "10.1.0.12 mtu 1400 via 10.1.0.1");
-        until("the other host follows", || state(&b.kernel, "b1").contains("mtu 1400"));
+        until!("the other host follows", state(&b.kernel, "b1").contains("mtu 1400"));
         assert_eq!(attach(b, "b2", &v1), "10.1.0.13 mtu 1400 via 10.1.0.1");
 
         // Neither an unchanged definition nor an unrelated edit undoes a manual update.
@@ -59,7 +59,7 @@ fn changed_definition_updates_network_and_stale_one_does_not() {
         attach(b, "b3", &v2);
         attach(b, "b4", &NetworkSpec { gateways: Vec::new(), ..v1.clone() });
         let free = || a.engine().network("n").unwrap().subnets[0].dynamic_ips_available;
-        until("the range is still that of v3", || free() == 51 - 8);
+        until!("the range is still that of v3", free() == 51 - 8);
 
         // The host that made the last change can undo it, unless that would strand a container.
         attach(a, "a5", &v2);

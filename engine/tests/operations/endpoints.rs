@@ -161,8 +161,8 @@ fn deleted_link_is_recreated() {
     let sandbox = fixture.sandbox("c1");
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
     fixture.kernel().remove_link(&sandbox.id, "eth0");
-    until("the link is re-created", || fixture.links_in(&sandbox) == ["eth0"]);
-    until("check reports no findings", || fixture.findings().is_empty());
+    until!("the link is re-created", fixture.links_in(&sandbox) == ["eth0"]);
+    until!("check reports no findings", fixture.findings().is_empty());
 }
 
 /// Simulates the CNI `tuning` plugin changing the MTU and a VPN client removing the address.
@@ -190,10 +190,10 @@ fn endpoint_is_released_when_namespace_is_destroyed() {
     let sandbox = fixture.sandbox("c1");
     fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
     fixture.kernel().destroy_namespace(&sandbox.id);
-    until("the endpoint is released", || fixture.engine.endpoints().is_empty());
+    until!("the endpoint is released", fixture.engine.endpoints().is_empty());
     fixture.engine.remove_network("n").unwrap();
     // The record is deleted first, then the link, then the intent, so cleanup may still be in progress.
-    until("all records and intents are removed", || fixture.keys().is_empty() && fixture.intents() == 0);
+    until!("all records and intents are removed", fixture.keys().is_empty() && fixture.intents() == 0);
 }
 
 /// A container can be re-created before the kernel reports that its previous namespace is gone.
@@ -220,7 +220,7 @@ fn stale_namespace_event_is_ignored_after_inode_reuse() {
     // Emit a stale event for an earlier namespace whose inode c1 has reused.
     fixture.kernel().emit(&kernel::KernelEvent::NamespaceGone(sandbox.id.clone()));
     fixture.kernel().destroy_namespace(&other.id);
-    until("the endpoint of c2 is released", || fixture.engine.endpoints().len() == 1);
+    until!("the endpoint of c2 is released", fixture.engine.endpoints().len() == 1);
     assert_eq!(fixture.engine.endpoints(), [kept]);
     assert_eq!((fixture.links_in(&sandbox), fixture.findings()), (vec!["eth0".to_owned()], vec![]));
 }
@@ -251,7 +251,7 @@ fn namespace_with_reused_inode_can_attach_immediately() {
         fixture.connect("n", "c1", EndpointSpec::default()).unwrap();
         fixture.connect("n", "c1", EndpointSpec::default()).unwrap_err();
     }
-    until("the stale endpoints are released", || fixture.engine.endpoints().len() == 1 && fixture.intents() == 0);
+    until!("the stale endpoints are released", fixture.engine.endpoints().len() == 1 && fixture.intents() == 0);
     assert_eq!(fixture.links_in(&sandbox), ["eth0"]);
 }
 
@@ -286,7 +286,7 @@ fn host_access_routes_track_endpoints() {
     assert_eq!(routes(), ["192.168.1.3/32"]);
     // A manually deleted host-access interface is re-created.
     fixture.kernel().remove_host_link(&access_link);
-    until("the host-access interface is re-created", || fixture.host_links().contains(&access_link));
+    until!("the host-access interface is re-created", fixture.host_links().contains(&access_link));
     fixture.disconnect("n", "c1").unwrap();
     assert_eq!(fixture.host_links(), ["eth0", "eth1", "lo"]);
 }
@@ -440,7 +440,7 @@ fn recreated_container_reattaches_without_detach() {
         fixture.connect("n", &name, requested()).unwrap_or_else(|error| panic!("{n}: {error}"));
         last = next;
     }
-    until("the stale endpoints are released", || fixture.engine.endpoints().len() == 1 && fixture.intents() == 0);
+    until!("the stale endpoints are released", fixture.engine.endpoints().len() == 1 && fixture.intents() == 0);
     assert_eq!(fixture.links_in(&last), ["eth0"]);
 }
 

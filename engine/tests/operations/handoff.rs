@@ -69,7 +69,7 @@ fn inject_fault(
     disarm(&fixture);
     if fault == Fault::Fail {
         until("the store is reachable", || fixture.store_reachable());
-        until("gc succeeds", || fixture.engine.gc(false).is_ok());
+        until!("gc succeeds", fixture.engine.gc(false).is_ok());
     } else {
         fixture.reopen();
     }
@@ -81,7 +81,7 @@ fn inject_fault(
     for later in request_index + 1..REQUEST_COUNT {
         send_request(&fixture, driver, later).unwrap_or_else(|error| panic!("{case}: then {later}: {error}"));
     }
-    until("check reports no findings", || fixture.engine.gc(false).is_ok() && fixture.findings().is_empty());
+    until!("check reports no findings", fixture.engine.gc(false).is_ok() && fixture.findings().is_empty());
     until(&format!("{case}: all records are removed"), || fixture.keys().is_empty());
     // The store watcher may still be finishing a removal that the fault interrupted. It clears the intent last.
     until(&format!("{case}: no operation is pending"), || fixture.intents() == 0);

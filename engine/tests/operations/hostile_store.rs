@@ -277,7 +277,7 @@ fn forged_records_cannot_block_well_known_ports() {
     write(&cluster, &[(format!("host/{id}/"), host)]);
     write(&cluster, &forged);
     let rules = || a.kernel.host_rules("trunkline-egress").unwrap();
-    until("the egress rules are updated", || rules().contains("5000"));
+    until!("the egress rules are updated", rules().contains("5000"));
     assert!(rules().contains("dport { 4789, 5000 } reject"), "{}", rules());
 }
 

@@ -80,7 +80,7 @@ fn containers_with_one_name_on_two_hosts_keep_their_own_addresses() {
     let before = [start(0, "a"), start(1, "b")];
     cluster.hosts[0].detach("n", "a").unwrap();
     cluster.hosts[1].detach("n", "b").unwrap();
-    until("the first host observes the removal", || cluster.hosts[0].engine().endpoints().is_empty());
+    until!("the first host observes the removal", cluster.hosts[0].engine().endpoints().is_empty());
     assert_eq!([start(0, "c"), start(1, "d")].each_ref().map(addresses), before.each_ref().map(addresses));
 }
 
@@ -184,9 +184,9 @@ fn docker_network_takes_its_name_on_every_host() {
     let name = Container::field("app").unwrap();
     let names = |host: usize| cluster.hosts[host].engine().networks().into_iter().map(|n| n.name).collect::<Vec<_>>();
     create_docker_network(&cluster.hosts[0].engine(), "one", "overlay", "10.1.0.0/24", &[]);
-    until("the second host has the network", || names(1) == ["docker-one"]);
+    until!("the second host has the network", names(1) == ["docker-one"]);
     cluster.hosts[0].engine().name_network("one", &name).unwrap();
-    until("the second host has the new name", || names(1) == ["app"]);
+    until!("the second host has the new name", names(1) == ["app"]);
     cluster.hosts[1].attach_as("docker-one", "a", EndpointSpec::default()).unwrap();
     // The name is taken, so the second host adds its own.
     create_docker_network(&cluster.hosts[1].engine(), "two", "overlay", "10.2.0.0/24", &[]);

@@ -137,7 +137,7 @@ fn assert_survives(mut host: Host, label: &str, value: String) {
     let key = host.write(label, value);
     host.fixture.reopen();
     // A damaged epoch looks like a restore.
-    until("the store is usable", || host.fixture.engine.store_state().name() == "reachable");
+    until!("the store is usable", host.fixture.engine.store_state().name() == "reachable");
     let reported = host.reported().contains(&key);
     assert!(reported || SELF_HEALING.iter().any(|part| label.contains(part)), "not reported: {case}");
     // Detaching the last valid endpoint must not tear down an overlay that an endpoint with an invalid record uses.

@@ -519,12 +519,12 @@ fn network_recovers_when_parent_reappears() {
     // Removing the NIC also removes the VLAN interface and the endpoint's link.
     fixture.kernel().remove_host_link("eth0");
     until("the network is degraded", || fixture.engine.network("n").unwrap().health != Health::Ready);
-    until("the endpoint has lost its link", || fixture.links_in(&sandbox).is_empty());
+    until!("the endpoint has lost its link", fixture.links_in(&sandbox).is_empty());
     assert_eq!(audit(&fixture.engine).iter().filter(|f| f.object == Subject::Parent).count(), 1);
     assert!(fixture.engine.status().degraded.iter().any(|finding| finding.code == FindingCode::ParentMissing));
     fixture.kernel().add_physical("eth0");
-    until("the endpoint's link is re-created", || fixture.links_in(&sandbox) == ["eth0"]);
-    until("the network is ready", || fixture.engine.network("n").unwrap().health == Health::Ready);
+    until!("the endpoint's link is re-created", fixture.links_in(&sandbox) == ["eth0"]);
+    until!("the network is ready", fixture.engine.network("n").unwrap().health == Health::Ready);
     assert_eq!(fixture.findings(), [""; 0]);
 }
 
@@ -537,7 +537,7 @@ fn network_survives_missing_parent_at_startup() {
     fixture.reopen();
     assert!(matches!(fixture.engine.network("n").unwrap().health, Health::Degraded { .. }));
     fixture.kernel().add_physical("eth0");
-    until("the network is ready", || fixture.engine.network("n").unwrap().health == Health::Ready);
+    until!("the network is ready", fixture.engine.network("n").unwrap().health == Health::Ready);
 }
 
 #[test]

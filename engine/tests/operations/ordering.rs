@@ -49,7 +49,7 @@ fn link_stays_down_until_claim_commits() {
             until("the claim transaction is blocked", || host.connection.has_blocked_transaction());
             // An overlay link may already exist, but it must be down and have no addresses.
             let bare = usize::from(network == "over");
-            until("the links that precede the claim exist", || links(host, network).len() == bare);
+            until!("the links that precede the claim exist", links(host, network).len() == bare);
             for link in links(host, network) {
                 assert!(!link.info.up, "{network}: {link:?}");
                 assert!(link.addresses.is_empty(), "{network}: {link:?}");

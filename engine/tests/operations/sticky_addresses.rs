@@ -296,7 +296,7 @@ fn addresses_move_with_container_to_another_host() {
     assert_eq!((&reattached.addresses, reattached.mac), (&db.addresses, db.mac));
     a.detach("n", "db").unwrap();
     a.reconnect_store();
-    until("host b observes the change", || b.engine().endpoints().len() == 1 && cluster.records().len() == 1);
+    until!("host b observes the change", b.engine().endpoints().len() == 1 && cluster.records().len() == 1);
     let moved = run(b, "db");
     assert_eq!((&moved.addresses, moved.mac), (&db.addresses, db.mac));
     cluster.converge("n");
@@ -307,7 +307,7 @@ fn addresses_move_with_container_to_another_host() {
         a.engine().hosts().iter().any(|h| h.name == b.name && h.status != model::view::HostState::Alive)
     });
     a.engine().force_remove_host(&b.name).unwrap();
-    until("host a observes the removal", || a.engine().endpoints().is_empty());
+    until!("host a observes the removal", a.engine().endpoints().is_empty());
     let reattached = run(a, "web");
     assert_eq!((&reattached.addresses, reattached.mac), (&web.addresses, web.mac));
     a.detach("n", "web").unwrap();

@@ -62,7 +62,7 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     host.restart();
     until("the store is reachable", || host.store_reachable());
     assert_eq!((links(host), host.local_endpoints().len()), (before, local.len()));
-    until("check reports no findings", || host.findings().is_empty());
+    until!("check reports no findings", host.findings().is_empty());
     assert_eq!(cluster.records().len(), 2, "the imported records should exist");
 
     // Switching back is rejected while the local store lacks an endpoint that was attached in the meantime.
@@ -121,7 +121,7 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     cluster.server.store().commit(store::Txn::new().put(key.clone(), removal)).unwrap();
     host.start();
     until("the removal record is deleted", || cluster.server.store().get(&key).unwrap().is_none());
-    until("check reports no findings", || host.findings().is_empty());
+    until!("check reports no findings", host.findings().is_empty());
     assert_eq!((host.local_endpoints().len(), host.engine().networks().len()), (local, 1));
 }
 
@@ -182,7 +182,7 @@ fn host_access_survives_switch_to_shared_store() {
     transfer::import(cluster.server.store().as_ref(), ImportMode::Empty, &*file).unwrap();
     host.start();
     until("the store is reachable", || host.store_reachable());
-    until("check reports no findings", || host.findings().is_empty());
+    until!("check reports no findings", host.findings().is_empty());
     assert_eq!(host.engine().network("lan").unwrap().host_addresses, local);
     let links = || host.kernel.observe(&Netns::Host, None).unwrap();
     let has = |address| links().iter().flat_map(|link| &link.addresses).any(|assigned| assigned.addr() == address);

@@ -44,7 +44,7 @@ fn unknown_required_feature_blocks_attach_and_is_preserved() {
         serde_json::from_slice::<Value>(&observed.value).unwrap() == later
     });
     cluster.server.delete(&["network/"]);
-    until("the record is restored", || cluster.server.keys().contains(&key));
+    until!("the record is restored", cluster.server.keys().contains(&key));
     assert_eq!(record(&cluster).1, later);
 }
 
@@ -79,7 +79,7 @@ fn unknown_record_types_are_preserved() {
     }
     a.detach("n", "c0").unwrap();
     b.detach("n", "d0").unwrap();
-    until("host b observes the change", || b.engine().endpoints().is_empty());
+    until!("host b observes the change", b.engine().endpoints().is_empty());
     b.engine().remove_network("n").unwrap();
     assert!(cluster.server.keys().contains(&later));
 }

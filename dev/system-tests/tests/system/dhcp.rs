@@ -54,7 +54,7 @@ fn dnsmasq_lease_configures_container() {
     fixture.ok("rm -f web");
     let job = fixture.ok("run --rm --net lan ip -4 address show eth0");
     assert!(job.contains("inet 192.168.1.1") && !job.contains(&address), "{job}");
-    until("the job's address is released", || server.leases().lines().count() == 1);
+    until!("the job's address is released", server.leases().lines().count() == 1);
     assert!(server.leases().contains(" web "), "{}", server.leases());
     // A recreated container has the same DHCP identity, so it gets the same address.
     fixture.ok("run -d --net lan --name web sleep 600");
@@ -268,7 +268,7 @@ fn container_gets_slaac_and_dhcpv6_addresses() {
     let leased = endpoint(&fixture, "web")["lease6"].clone();
     let address = leased["address"].as_str().unwrap().to_owned();
     assert!(server.leases().contains(&address), "{}", server.leases());
-    until("SLAAC assigns an address", || endpoint(&fixture, "web")["advertised"].as_array().unwrap().len() == 2);
+    until!("SLAAC assigns an address", endpoint(&fixture, "web")["advertised"].as_array().unwrap().len() == 2);
     for assigned in endpoint(&fixture, "web")["advertised"].as_array().unwrap() {
         let assigned = assigned.as_str().unwrap().split('/').next().unwrap().to_owned();
         until("the address is reachable", || {
@@ -283,7 +283,7 @@ fn container_gets_slaac_and_dhcpv6_addresses() {
     // The DHCPv6 lease is kept with the other one, and released with it.
     fixture.ok("rm -f web");
     fixture.ok("run -d --net lan --name web sleep 600");
-    until("the address returns", || endpoint(&fixture, "web")["lease6"]["address"] == leased["address"]);
+    until!("the address returns", endpoint(&fixture, "web")["lease6"]["address"] == leased["address"]);
     fixture.ok("rm -f web");
     fixture.ok("run -d --net lan --name web --ip 192.168.1.50 sleep 600");
     until("the address is released", || !server.leases().contains(leased["address"].as_str().unwrap()));
@@ -306,7 +306,7 @@ fn kea_dhcpv6_lease_is_renewed_and_released() {
     fixture.create_with_warning(&format!("-o accept_ra=true {NETWORK}"));
     for name in ["web", "db"] {
         fixture.ok(&format!("run -d --net lan --name {name} sleep 600"));
-        until("Kea assigns its only address", || endpoint(&fixture, name)["lease6"]["address"] == "fd00:1::200");
+        until!("Kea assigns its only address", endpoint(&fixture, name)["lease6"]["address"] == "fd00:1::200");
         assert_eq!(endpoint(&fixture, name)["advertised"], json!(["fd00:1::200/128"]));
         let assigned = endpoint(&fixture, name)["lease6"]["since"].clone();
         until("the lease is renewed", || endpoint(&fixture, name)["lease6"]["since"] != assigned);
@@ -377,7 +377,7 @@ fn server_behind_relay_is_reachable() {
     assert!(server.leases().contains(" web "), "{}", server.leases());
     fixture.check();
     fixture.ok("run --rm --net lan ping -c 1 10.0.0.2");
-    until("the job's address is released", || server.leases().lines().count() == 1);
+    until!("the job's address is released", server.leases().lines().count() == 1);
     fixture.ok("rm -f web");
     fixture.ok("network rm lan");
 }

@@ -83,7 +83,7 @@ fn containerd_attaches_and_detaches_containers() {
         containerd.ok(&["task", "rm", "-f", id]);
         containerd.ok(&["container", "rm", id]);
     }
-    testkit::until("the endpoints are removed", || addresses(&env).is_empty());
+    testkit::until!("the endpoints are removed", addresses(&env).is_empty());
 }
 
 /// Covers containerd, Podman, `trunkline run` and a manually attached namespace.

@@ -376,7 +376,7 @@ fn daemon_outage_returns_retryable_errors() {
     fixture.daemon().launch().unwrap();
     fixture.check(&a, &config, &result).assert_ok();
     fixture.add(&b, &config).result();
-    until("the daemon finds that the container is gone", || endpoints(&fixture).len() == 2);
+    until!("the daemon finds that the container is gone", endpoints(&fixture).len() == 2);
     fixture.del(&a, &config).assert_ok();
     fixture.del(&b, &config).assert_ok();
     assert!(endpoints(&fixture).is_empty());
@@ -434,7 +434,7 @@ fn overlay_result_includes_egress_interface() {
     // A restarted daemon rediscovers the egress interface.
     fixture.daemon().kill9().unwrap();
     fixture.daemon().launch().unwrap();
-    until("the egress interface is rediscovered", || endpoints(&fixture)[0]["egress"]["link"] == "gw0");
+    until!("the egress interface is rediscovered", endpoints(&fixture)[0]["egress"]["link"] == "gw0");
     fixture.check(&c, &config, &result).assert_ok();
     fixture.del(&c, &config).assert_ok();
     assert!(endpoints(&fixture).is_empty());

@@ -181,7 +181,7 @@ fn output_uses_docker_names_and_commands_accept_them() {
     node.start_container("--net home_lan --ip 192.168.1.40 --hostname nas --network-alias files", "web");
     let endpoint = || node.endpoints()[0].clone();
     assert_eq!((&endpoint()["name"], &endpoint()["network"]), (&"web".into(), &"home_lan".into()));
-    until("the hostname is known", || endpoint()["container"]["hostname"] == "nas");
+    until!("the hostname is known", endpoint()["container"]["hostname"] == "nas");
     assert_eq!(endpoint()["container"]["id"], node.docker("inspect -f {{.Id}} web"));
     assert_eq!((&endpoint()["aliases"][0], &endpoint()["aliases"][1]), (&"web".into(), &"files".into()));
     let log = node.daemon.log();
@@ -194,7 +194,7 @@ fn output_uses_docker_names_and_commands_accept_them() {
     assert!(rejected.stderr.contains("container web was not started by `trunkline run`"), "{rejected}");
     node.assert_fails("run --rm --net home_lan --ip 192.168.1.40 busybox true", &["home_lan", "by container web"]);
     node.docker("rename web site");
-    until("the new name is shown", || endpoint()["name"] == "site");
+    until!("the new name is shown", endpoint()["name"] == "site");
     let rejected = node.daemon.cli(["network", "rm", "home_lan"]).unwrap();
     let remove = advice::arguments(&rejected.stderr, "docker network rm home_lan");
     // A joined network keeps its name, but Docker's name refers to it too.
@@ -207,5 +207,5 @@ fn output_uses_docker_names_and_commands_accept_them() {
 
     node.docker("rm -f site");
     node.docker(&remove);
-    until("the network is removed", || !node.ok("network ls").contains("home_lan"));
+    until!("the network is removed", !node.ok("network ls").contains("home_lan"));
 }

@@ -59,7 +59,7 @@ fn running_container_joins_dual_stack_and_internal_networks() {
     ));
     // Without `-o name`, the network takes its name from Docker.
     let id = node.docker("network inspect -f {{.Id}} dual");
-    until("the network is named", || node.json("network ls")[0]["name"] == "dual");
+    until!("the network is named", node.json("network ls")[0]["name"] == "dual");
     let network = node.inspect("dual");
     assert_eq!(network["labels"]["docker.network"], id.as_str());
     node.start_container("--net dual --ip6 fd00:1::77", "c0");
@@ -192,13 +192,13 @@ fn containers_get_gateway_and_ipv6_settings_with_either_ipam_driver() {
         node.start_container("--net lan", "c0");
         assert!(node.inside("c0", "ip route").contains("default via 192.168.1.1 "), "{ipam}");
         assert!(node.inside("c0", "ip -6 route").contains("default via fd00:1::254 "), "{ipam}");
-        until("advertisements are ignored", || node.inside("c0", accept_ra) == "0");
+        until!("advertisements are ignored", node.inside("c0", accept_ra) == "0");
         node.docker("rm -f c0");
         node.docker("network rm lan");
     }
     node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o accept_ra=true lan"));
     node.start_container("--net lan", "c0");
-    until("IPv6 is enabled", || node.inside("c0", "ip address show eth0").contains("fe80::"));
+    until!("IPv6 is enabled", node.inside("c0", "ip address show eth0").contains("fe80::"));
 }
 
 #[test]
@@ -428,7 +428,7 @@ fn dhcp_network_leases_and_releases_address() {
     // Removed containers may be recreated, unless they ran with `--rm`.
     node.docker("rm -f c0 pinned");
     node.docker("run --rm --net leased --mac-address 02:11:22:33:44:77 busybox sleep 1");
-    until("the job's address is released", || !server.leases().contains("02:11:22:33:44:77"));
+    until!("the job's address is released", !server.leases().contains("02:11:22:33:44:77"));
     node.docker("network rm leased joined3");
     assert_eq!(server.leases().matches(" 02:11:22:33:44:").count(), 2, "{}", server.leases());
 }

@@ -57,7 +57,7 @@ fn walkthrough_works_with_docker_consul_and_serf() {
     docker1.docker("network rm demonet");
     docker0.docker("network rm demonet");
     for node in &nodes {
-        until("nothing is left", || node.ok("network ls -q").is_empty() && node.endpoints().is_empty());
+        until!("nothing is left", node.ok("network ls -q").is_empty() && node.endpoints().is_empty());
         node.check();
     }
 }

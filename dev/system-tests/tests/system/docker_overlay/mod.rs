@@ -42,7 +42,7 @@ fn docker_hosts_share_pool_and_have_egress() {
         }
     });
     let all = nodes[0].inspect("app")["peers"].as_u64();
-    until("all endpoints are listed", || nodes[0].json("endpoint ls").as_array().unwrap().len() == 10);
+    until!("all endpoints are listed", nodes[0].json("endpoint ls").as_array().unwrap().len() == 10);
     let mut addresses: Vec<String> =
         nodes[0].endpoints().iter().map(|e| e["addresses"][0].as_str().unwrap().to_owned()).collect();
     addresses.sort();
@@ -59,7 +59,7 @@ fn docker_hosts_share_pool_and_have_egress() {
     nodes[0].daemon.launch().unwrap();
     nodes[1].ping("c4", "10.9.0.2");
     nodes[0].dockerd.launch().unwrap();
-    until("Docker has cleaned up", || nodes[0].endpoints().iter().all(|e| e["host_name"] == "h1"));
+    until!("Docker has cleaned up", nodes[0].endpoints().iter().all(|e| e["host_name"] == "h1"));
     nodes[0].docker("start c0 c1 c2 c3 c4");
     nodes[0].ping("c0", &other);
     for node in &nodes {
@@ -67,7 +67,7 @@ fn docker_hosts_share_pool_and_have_egress() {
         node.docker("rm -f c0 c1 c2 c3 c4");
         node.docker("network rm app");
     }
-    until("all endpoints are removed", || nodes[0].endpoints().is_empty() && nodes[1].endpoints().is_empty());
+    until!("all endpoints are removed", nodes[0].endpoints().is_empty() && nodes[1].endpoints().is_empty());
     nodes[0].ok("network rm app");
     // No address was leaked.
     assert_eq!(nodes[0].json("gc"), Value::Array(Vec::new()));

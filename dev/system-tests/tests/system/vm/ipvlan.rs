@@ -376,7 +376,7 @@ fn dhcp_assigns_one_lease_per_endpoint() {
     assert_eq!(server.leases().lines().count(), 2, "{}", server.leases());
     fixture.check();
     fixture.ok("run --rm --net lan ping -c 1 192.168.1.1");
-    until("the job's address is released", || server.leases().lines().count() == 2);
+    until!("the job's address is released", server.leases().lines().count() == 2);
     fixture.ok("rm -f a b");
     fixture.remove("lan");
 }
