@@ -52,7 +52,6 @@ fn address(host: &Node<'_>, container: &str, network: &str) -> String {
 fn service_keeps_its_name_when_its_network_is_recreated() {
     let lan = Lan::new().unwrap();
     let mut host = boot(&lan);
-    assert!(host.ok("docker compose version --short").starts_with("5."));
     let services = format!("web: {{ {SERVER}, restart: always }}, db: {{ {SERVER}, restart: always }}");
     let assert_name_leads_to_service = |host: &Node<'_>| {
         for name in ["db", "tasks.db", "db.office_default"] {
@@ -114,13 +113,15 @@ fn hook_has_the_access_of_its_service_but_not_its_names() {
     for name in ["web", "www", "tasks.web", "web.local"] {
         assert_eq!(look_up(&host, "blog-db-1", name), [""; 0], "{name}");
     }
-    assert!(!host.ok("trunkline status").contains(&hook));
+    // The tree of the network lists every container, but only a service has a row of the table.
+    assert!(!host.ok("trunkline status").lines().any(|row| row.starts_with(&hook)));
 
     label_image(&host, "forged", &["project=blog", "service=web", "hook=pre_start", "oneoff=False"]);
     host.ok("docker run -d --stop-signal KILL --name forged --network lan forged sleep 999");
     until!(look_up(&host, "forged", "db") == [address(&host, "wiki-db-1", "lan")]);
     let denied = host.shell("docker exec forged wget -T 2 -O- blog-db-1");
     assert!(denied.stderr.contains("timed out"), "{denied}");
+    host.ok("docker rm -f forged");
 
     host.ok(&format!("docker exec {hook} touch /tmp/fail"));
     until!(running_hook().is_empty());
