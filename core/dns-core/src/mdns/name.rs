@@ -135,10 +135,6 @@ impl Name {
         match self.state {
             State::Probing(_) if now < self.next_probe => return,
             State::Probing(sent) if sent < PROBES => {
-                // A host that takes the container for a replica of its own ignores these probes, but answers a query.
-                if sent == 0 && self.rival.is_some() {
-                    outbox.multicast(&self.sender(), message::probe(&self.label, &BTreeSet::new()));
-                }
                 self.probe(outbox);
                 self.state = State::Probing(sent + 1);
                 self.next_probe = now + PROBE_INTERVAL;

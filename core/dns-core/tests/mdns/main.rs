@@ -110,7 +110,7 @@ fn device_gets_the_name_until_it_says_goodbye() {
         assert_eq!(host.run(4000).iter().flat_map(|sent| sent.records()).collect::<Vec<_>>(), [(ip(2), 0)]);
         assert_eq!(host.responder.statuses()[0].conflicts, [("web".to_owned(), ip(1))]);
 
-        assert_eq!(host.run(1000).len(), 2, "a query and a probe");
+        assert_eq!(host.run(1000).len(), 1);
         host.receive(DEVICE, &response("web", ip(1), 120));
         assert!(host.run(5000).is_empty());
         host.receive(DEVICE, &response("web", ip(1), 0));
@@ -179,28 +179,6 @@ fn replicas_on_two_hosts_publish_the_addresses_of_the_ready_ones() {
     let mut hosts = [Host::new(&[local(2), remote(3), starting]), Host::new(&[remote(2), local(3)])];
     run_together(&mut hosts, 3000);
     assert_eq!(hosts.each_ref().map(Host::web), [Some(vec![ip(2), ip(3)]), Some(vec![ip(2), ip(3)])]);
-}
-
-#[test]
-fn hosts_that_disagree_about_replicas_do_not_take_turns() {
-    for (availability, second_holds) in [(Availability::Ready, true), (Availability::NotReady, false)] {
-        let first = endpoint(2, "web", "shop");
-        let second = DnsEndpoint { availability, ..endpoint(3, "web", "shop") };
-        let as_replica = DnsEndpoint { local: None, ..second.clone() };
-        let as_rival = DnsEndpoint { local: None, ..endpoint(2, "web", "other") };
-        let mut hosts = [Host::holding(&[first, as_replica]), Host::new(&[as_rival, second])];
-
-        for seconds in 0..120 {
-            if seconds % 30 == 3 {
-                hosts[0].receive(DEVICE, &query("web", 1));
-            }
-            run_together(&mut hosts, 1000);
-            if seconds >= 3 {
-                let holders = hosts.each_ref().map(|host| host.web().is_some());
-                assert_eq!(holders, [true, second_holds], "after {seconds} s");
-            }
-        }
-    }
 }
 
 #[test]

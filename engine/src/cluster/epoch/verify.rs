@@ -196,9 +196,7 @@ fn next_epoch(
     // Record only what this host saw in the earlier store itself. A copy does not show how far the original has come.
     let mut replaced = Vec::new();
     if let Some(known) = known {
-        // On Consul, older daemons read a lower revision from the same store, and would mistake it for a backup.
-        let is_comparable = cx.store.capabilities().every_change;
-        let revision = if is_comparable { cx.registry.lock().sync.revision } else { 0 };
+        let revision = cx.registry.lock().sync.revision;
         replaced.extend(known.epoch.replaced.iter().copied().chain([Progress { revision, ..known.progress }]));
     }
     replaced.drain(..replaced.len().saturating_sub(MAX_REPLACED));
