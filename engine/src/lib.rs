@@ -88,7 +88,7 @@ pub use managers::wireguard::handle::Encryption;
 pub use networks::podman::{podman_has_net_admin, runtime_instruction};
 pub use nftables::store::StoreFirewall;
 pub use plan::nft::store::StoreAccess;
-pub use reconcile::restored::{STORE_COPY, is_in_cluster_snapshot};
+pub use reconcile::restored::{STORE_COPY, history_keys, is_in_cluster_snapshot};
 pub use records::export::{describe_unique_key, is_in_use, is_shared_record};
 pub use registry::addresses::pools::PoolId;
 pub use registry::announced::AnnouncedEndpoint;

@@ -11,13 +11,15 @@ use std::io::BufReader;
 use kernel::Netns;
 use model::{Endpoint, EndpointId, HostId, Network};
 use plan::LinkTag;
-use store::Txn;
+use store::{Entry, Txn};
 
 use crate::context::Context;
 use crate::endpoints::detach;
 use crate::interfaces::namespaces;
 use crate::managers::set::Managers;
 use crate::registry::networks;
+use crate::schema::claim_record::Claim;
+use crate::schema::hint_record::PREVIOUS_ASSIGNMENTS;
 use crate::schema::{access, claim_record, host_addresses, validate};
 use crate::{Error, persist, schema};
 
@@ -33,6 +35,27 @@ type Records = BTreeMap<String, Vec<u8>>;
 /// host may use an address without the shared store.
 pub fn is_in_cluster_snapshot(key: &str) -> bool {
     !key.starts_with(schema::SNAPSHOT.trim_end_matches('/')) && !key.starts_with(claim_record::RECORDS)
+}
+
+/// Returns the keys of the `entries` that describe containers which are not running: the previous users of addresses,
+/// and the claims that are kept for them. A host collects thousands of these, so a snapshot must not rewrite them.
+pub fn history_keys(entries: &[Entry]) -> BTreeSet<String> {
+    let mut in_use = BTreeSet::new();
+    for entry in entries.iter().filter(|entry| entry.key.starts_with(schema::ENDPOINTS)) {
+        if let Ok(endpoint) = schema::read::<Endpoint>(&entry.key, &entry.value) {
+            in_use.extend(endpoint.ep_iface.addresses().map(|address| address.addr()));
+        }
+    }
+
+    let mut keys = BTreeSet::new();
+    for Entry { key, value, .. } in entries {
+        let is_unused_claim = schema::parse_claim(key).is_some_and(|address| !in_use.contains(&address))
+            && Claim::read(value).is_some_and(|claim| claim.host_access.is_none());
+        if is_unused_claim || key.starts_with(claim_record::RECORDS) || key.starts_with(PREVIOUS_ASSIGNMENTS) {
+            keys.insert(key.clone());
+        }
+    }
+    keys
 }
 
 /// Writes the records of the running endpoints that the store lacks. Call this before loading the registry.

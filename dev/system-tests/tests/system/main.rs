@@ -71,6 +71,7 @@ mod runtimes;
 mod runtimes_crash;
 mod setup;
 mod several_addresses;
+mod snapshots;
 mod stats;
 mod store_disasters;
 mod store_login;

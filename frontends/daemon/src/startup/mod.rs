@@ -423,7 +423,7 @@ fn serve(
 fn start_snapshots(config: &Config, local: Arc<Redb>) -> Result<Snapshots, Error> {
     let is_included: fn(&str) -> bool = if config.is_shared() { engine::is_in_cluster_snapshot } else { |_| true };
     // A lease that is restored with an old time is merely renewed early. A new address also changes its endpoint.
-    let selection = Selection { is_included, can_wait: engine::is_lease_key };
+    let selection = Selection { is_included, can_wait: engine::is_lease_key, history: engine::history_keys };
     Snapshots::start(local, &config.local, config.run_dir.join(engine::STORE_COPY), selection)
         .map_err(server_error("start the snapshot thread"))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use ::redb::{Error as DbError, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
+use ::redb::{Database, Error as DbError, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use super::writer::Work;
 use crate::lease::Leases;
@@ -39,6 +39,12 @@ pub(super) fn list(txn: &ReadTransaction, prefix: &str) -> Result<(Vec<Entry>, u
 pub(super) fn revision(txn: &ReadTransaction) -> Result<u64, DbError> {
     let meta = txn.open_table(META)?;
     Ok(meta.get(REVISION)?.map_or(0, |guard| guard.value()))
+}
+
+pub(super) fn set_revision(database: &Database, revision: u64) -> Result<(), DbError> {
+    let txn = database.begin_write()?;
+    txn.open_table(META)?.insert(REVISION, revision)?;
+    Ok(txn.commit()?)
 }
 
 fn entry(key: &str, (revision, value): (u64, &[u8])) -> Entry {

@@ -35,6 +35,20 @@ pub(super) struct Opened {
     pub(super) revision: u64,
 }
 
+impl Opened {
+    /// Fails if the store at `path` has lost commits that its snapshot at revision `saved` has.
+    ///
+    /// redb cannot report that. After a crash, it takes a damaged last commit for an unfinished one, and returns to the
+    /// commit before. Its two-phase commit could tell them apart, but would add a flush to every attach.
+    pub(super) fn require_revision(self, path: &Path, saved: u64) -> Result<Opened, Error> {
+        if self.revision < saved {
+            let reason = format!("it is at revision {}, but its snapshot has revision {saved}", self.revision);
+            return Err(Error::Corrupt { path: path.to_owned(), reason });
+        }
+        Ok(self)
+    }
+}
+
 /// How to open the store again after an I/O error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
@@ -46,21 +60,29 @@ pub(super) enum Access {
 /// Reopens the database after an I/O error.
 pub(super) type Opener = Box<dyn Fn(Access) -> Result<Opened, Error> + Send>;
 
-pub(super) fn open(path: &Path) -> Result<Opened, Error> {
+/// Opens or creates the store, which must have reached the revision `saved`.
+pub(super) fn open(path: &Path, saved: u64) -> Result<Opened, Error> {
     match fs::symlink_metadata(path) {
-        Ok(_) if path.is_file() => check_copy(path)?,
+        Ok(_) if path.is_file() => check_copy(path, saved)?,
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::NotFound => create(path)?,
         Err(error) => return Err(open_error(path, &error)),
     }
 
     let file = existing(path)?;
-    let Opened { database, revision } = load(path, preallocated(path, &file)?)?;
+    let Opened { database, revision } = load(path, preallocated(path, &file)?)?.require_revision(path, saved)?;
     restrict_permissions(path)?;
     remove_temp_files(path);
     backend::reserve(&file, RESERVED_BYTES).map_err(|error| open_error(path, &error))?;
 
     let revision = drop_leased(&database, revision).map_err(|error| db_error(path, error))?;
+    Ok(Opened { database, revision })
+}
+
+/// Creates an empty store that is at `revision`.
+pub(super) fn create_at(path: &Path, revision: u64) -> Result<Opened, Error> {
+    let Opened { database, .. } = open(path, 0)?;
+    apply::set_revision(&database, revision).map_err(|error| db_error(path, error))?;
     Ok(Opened { database, revision })
 }
 
@@ -78,7 +100,7 @@ fn drop_leased(database: &Database, revision: u64) -> Result<u64, DbError> {
 
 /// Rejects a store that is corrupt or has another format, without opening its file, which redb would modify. Other
 /// errors are left to the real attempt.
-fn check_copy(path: &Path) -> Result<(), Error> {
+fn check_copy(path: &Path, saved: u64) -> Result<(), Error> {
     // Without the lock, a copy of a file that another process is writing could look corrupt.
     let backend = preallocated(path, &existing(path)?)?;
     if !matches!(backend.try_lock_range(Bound::Unbounded, Bound::Unbounded), Ok(true)) {
@@ -88,7 +110,7 @@ fn check_copy(path: &Path) -> Result<(), Error> {
     backend.close().map_err(|error| open_error(path, &error.into()))?;
 
     match copy {
-        Ok(copy) => match load(path, copy) {
+        Ok(copy) => match load(path, copy).and_then(|opened| opened.require_revision(path, saved)) {
             Err(error @ (Error::Format(_) | Error::Corrupt { .. })) => Err(error),
             _ => Ok(()),
         },

@@ -74,15 +74,17 @@ impl Redb {
     /// # Errors
     ///
     /// Returns [`Error::Locked`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::Format`] or [`Error::Open`]. A file
-    /// that is not a store is left unmodified.
+    /// that is not a store is left unmodified. One that is older than its [`Snapshots`] counts as corrupt.
     pub fn open(path: impl AsRef<Path>) -> Result<Redb, Error> {
         let path = path.as_ref();
         // The working directory may change before the file is reopened.
         let path = std::path::absolute(path)
             .map_err(|error| Error::Open { path: path.to_owned(), reason: error.to_string() })?;
-        let opened = file::open(&path)?;
+        let opened = file::open(&path, snapshots::saved_revision(&path))?;
         let name = path.display().to_string();
-        Redb::start(name, opened, Box::new(move |access| file::reopen(&path, access)))
+        let reopen =
+            move |access| file::reopen(&path, access)?.require_revision(&path, snapshots::saved_revision(&path));
+        Redb::start(name, opened, Box::new(reopen))
     }
 
     /// Creates an empty in-memory store.

@@ -1,12 +1,15 @@
 //! Automatic snapshots of the embedded store, and recovery from them.
 //!
 //! The snapshots of `NAME.redb` are in the directory `NAME.snapshots`, in the format of [`crate::transfer`]. They do
-//! not depend on redb, so whatever damages its file does not carry over to them.
+//! not depend on redb, so whatever damages its file does not carry over to them. The [`journal`] beside them has their
+//! revisions, and the records that accumulate over time.
 
+mod journal;
 mod recover;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -14,11 +17,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use journal::Journal;
+pub(super) use journal::saved_revision;
 use parking_lot::Mutex;
 pub use recover::{damaged_files, open_or_recover};
 
 use super::file::{self, OWNER_ONLY};
-use crate::{Error, Store, Watch, transfer};
+use crate::{Entry, Error, Store, Watch, transfer};
 
 /// The file names of the snapshots.
 const LATEST: &str = "latest.jsonl";
@@ -29,6 +34,8 @@ const QUIET_PERIOD: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a snapshot that failed is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+type Entries = BTreeMap<String, Vec<u8>>;
 
 fn directory(store: &Path) -> PathBuf {
     store.with_extension("snapshots")
@@ -41,6 +48,8 @@ pub struct Selection {
     pub is_included: fn(&str) -> bool,
     /// Returns whether a key changes too often, and matters too little, for a change to cause a snapshot.
     pub can_wait: fn(&str) -> bool,
+    /// Returns the keys of the entries that accumulate over time. Each of them is written only when it has changed.
+    pub history: fn(&[Entry]) -> BTreeSet<String>,
 }
 
 /// Takes a snapshot at the start, shortly after each change, and when it is dropped. Writes nothing while the store is
@@ -53,14 +62,14 @@ pub struct Snapshots {
 impl Snapshots {
     /// Starts taking snapshots of the keys in `selection`. `path` is the file of `store`.
     ///
-    /// Each snapshot is also written to the file `volatile`, which is not synced and should be on a tmpfs.
+    /// Each snapshot is also written, without the history, to the file `volatile`, which is not synced and should be on
+    /// a tmpfs.
     ///
     /// # Errors
     ///
     /// Fails if the thread cannot be started. A snapshot that cannot be written is logged and tried again.
     pub fn start(store: Arc<dyn Store>, path: &Path, volatile: PathBuf, selection: Selection) -> io::Result<Snapshots> {
-        let is_included = selection.is_included;
-        let saver = Saver { store, directory: directory(path), volatile, is_included, has_failed: false };
+        let saver = Saver { store, directory: directory(path), volatile, selection, journal: None, has_failed: false };
         let saver = Arc::new(Mutex::new(Some(saver)));
 
         let shared = Arc::clone(&saver);
@@ -127,7 +136,9 @@ struct Saver {
     store: Arc<dyn Store>,
     directory: PathBuf,
     volatile: PathBuf,
-    is_included: fn(&str) -> bool,
+    selection: Selection,
+    /// `None` until the first snapshot, so that reading the journal does not delay the caller's start.
+    journal: Option<Journal>,
     /// Whether the last attempt failed, which is logged only once.
     has_failed: bool,
 }
@@ -144,13 +155,32 @@ impl Saver {
         self.has_failed = result.is_err();
     }
 
-    fn try_save(&self) -> io::Result<()> {
+    fn try_save(&mut self) -> io::Result<()> {
+        let (mut entries, revision) = self.store.list("").map_err(io::Error::other)?;
+        entries.retain(|entry| (self.selection.is_included)(&entry.key));
+        let history_keys = (self.selection.history)(&entries);
+        let history = entries.extract_if(.., |entry| history_keys.contains(&entry.key));
+        let history: Entries = history.map(|entry| (entry.key, entry.value)).collect();
+
         let mut contents = Vec::new();
-        transfer::export(&*self.store, "", |key| !(self.is_included)(key), &mut contents).map_err(io::Error::other)?;
+        transfer::write(entries.into_iter(), &mut contents).map_err(io::Error::other)?;
 
         // The files are on different file systems, so one can be written when the other cannot.
         let volatile = save_volatile(&self.volatile, &contents);
-        save_durable(&self.directory, &contents).and(volatile)
+        self.save_durable(revision, &contents, history).and(volatile)
+    }
+
+    fn save_durable(&mut self, revision: u64, contents: &[u8], history: Entries) -> io::Result<()> {
+        if !self.directory.is_dir() {
+            DirBuilder::new().mode(0o700).create(&self.directory)?;
+            file::sync_directory(&self.directory)?;
+        }
+
+        // The journal comes first, so that a crash leaves no snapshot without a revision. If the journal cannot be
+        // written, a snapshot without one is still better than an old one.
+        let journal = self.journal.get_or_insert_with(|| Journal::open(&self.directory));
+        let journaled = journal.save(revision, contents, history);
+        replace_latest(&self.directory, contents).and(journaled)
     }
 }
 
@@ -161,14 +191,10 @@ fn save_volatile(path: &Path, contents: &[u8]) -> io::Result<()> {
 }
 
 /// Makes `contents` the latest snapshot, unless it is already. A crash at any point leaves a complete snapshot.
-fn save_durable(directory: &Path, contents: &[u8]) -> io::Result<()> {
+fn replace_latest(directory: &Path, contents: &[u8]) -> io::Result<()> {
     let latest = directory.join(LATEST);
     if fs::read(&latest).is_ok_and(|saved| saved == contents) {
         return Ok(());
-    }
-    if !directory.is_dir() {
-        DirBuilder::new().mode(0o700).create(directory)?;
-        file::sync_directory(directory)?;
     }
 
     let temporary = latest.with_extension("new");

@@ -1,20 +1,29 @@
 //! Replaces a damaged store with the contents of its latest usable snapshot.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::{LATEST, PREVIOUS};
-use crate::redb::file;
+use ::redb::ReadableDatabase;
+
+use super::{Entries, LATEST, PREVIOUS, journal};
+use crate::redb::file::Access;
+use crate::redb::{apply, file};
 use crate::{Error, Pending, Redb, Store, Txn, transfer};
 
 /// Suffix of a damaged file that was set aside. A number is appended to it.
 const DAMAGED_SUFFIX: &str = ".damaged-";
 
-type Entries = BTreeMap<String, Vec<u8>>;
+/// The contents of a file from which the store can be rebuilt.
+struct Source {
+    path: PathBuf,
+    entries: Entries,
+    /// `None` for a snapshot that the journal does not know.
+    revision: Option<u64>,
+}
 
-/// Opens the store at `path` like [`Redb::open`], but recovers it if its file is corrupt, empty or missing.
+/// Opens the store at `path` like [`Redb::open`], but recovers it if its file is corrupt, empty, missing or
+/// older than its latest snapshot.
 ///
 /// The damaged file is kept (see [`damaged_files`]). If all snapshots are damaged too, the new store is empty. Without
 /// a snapshot directory, nothing proves that there has been a store at `path`, so nothing is recovered.
@@ -41,11 +50,18 @@ pub fn open_or_recover(path: &Path) -> Result<Redb, Error> {
 
     let mut skipped = Vec::new();
     let snapshot = read_snapshot(path, &mut skipped);
-    let kept = replace(path, snapshot.as_ref().map(|(_, entries)| entries), &skipped)?;
+    // A store that has only lost its last commits can still be newer than every usable snapshot.
+    let source = [snapshot, read_store(path)].into_iter().flatten().max_by_key(|source| source.revision);
+
+    let kept = replace(path, source.as_ref().map(|source| &source.entries), &skipped)?;
     let kept = kept.display();
-    match snapshot {
-        Some((snapshot, _)) => {
-            tracing::warn!(snapshot = %snapshot.display(), damaged_file = %kept, "recovered the store from a snapshot");
+    match source {
+        Some(source) if source.path == path => {
+            tracing::warn!(damaged_file = %kept, "no newer snapshot is usable; keeping what the store still has");
+        }
+        Some(source) => {
+            let snapshot = source.path.display();
+            tracing::warn!(%snapshot, damaged_file = %kept, "recovered the store from a snapshot");
         }
         None => tracing::error!(damaged_file = %kept, "no snapshot is usable; starting with an empty store"),
     }
@@ -61,13 +77,20 @@ fn is_missing(path: &Path) -> bool {
     fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
-/// Returns the path and the entries of the latest usable snapshot. Adds the newer, unusable ones to `skipped`.
-fn read_snapshot(store: &Path, skipped: &mut Vec<PathBuf>) -> Option<(PathBuf, Entries)> {
+/// Returns the contents of the store's own file, if that is readable.
+fn read_store(path: &Path) -> Option<Source> {
+    let opened = file::reopen(path, Access::Copy).ok()?;
+    let (entries, revision) = apply::list(&opened.database.begin_read().ok()?, "").ok()?;
+    let entries = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
+    Some(Source { path: path.to_owned(), entries, revision: Some(revision) })
+}
+
+/// Returns the latest usable snapshot. Adds the newer, unusable ones to `skipped`.
+fn read_snapshot(store: &Path, skipped: &mut Vec<PathBuf>) -> Option<Source> {
     for name in [LATEST, PREVIOUS] {
         let path = super::directory(store).join(name);
-        let file = File::open(&path).map_err(|error| file::open_error(&path, &error));
-        match file.and_then(|file| transfer::read(BufReader::new(file))) {
-            Ok(entries) => return Some((path, entries)),
+        match read_with_history(&path) {
+            Ok(source) => return Some(source),
             Err(error) => tracing::warn!(snapshot = %path.display(), %error, "skipping an unusable snapshot"),
         }
         if !is_missing(&path) {
@@ -75,6 +98,19 @@ fn read_snapshot(store: &Path, skipped: &mut Vec<PathBuf>) -> Option<(PathBuf, E
         }
     }
     None
+}
+
+fn read_with_history(snapshot: &Path) -> Result<Source, Error> {
+    let contents = fs::read(snapshot).map_err(|error| file::open_error(snapshot, &error))?;
+    let mut entries = transfer::read(contents.as_slice())?;
+
+    let mut revision = None;
+    if let Some(mut state) = journal::state_of(file::directory(snapshot), &contents) {
+        state.records.append(&mut entries);
+        entries = state.records;
+        revision = Some(state.revision);
+    }
+    Ok(Source { path: snapshot.to_owned(), entries, revision })
 }
 
 /// Puts a new store with `entries` at `path`, and returns where the damaged file is now.
@@ -88,7 +124,7 @@ fn replace(path: &Path, entries: Option<&Entries>, skipped: &[PathBuf]) -> Resul
 
     // An earlier process with the same ID may have left this file.
     let _ = fs::remove_file(&temporary);
-    if let Err(error) = create(&temporary, entries) {
+    if let Err(error) = create(&temporary, journal::saved_revision(path), entries) {
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
@@ -106,8 +142,11 @@ fn replace(path: &Path, entries: Option<&Entries>, skipped: &[PathBuf]) -> Resul
     Ok(kept)
 }
 
-fn create(path: &Path, entries: Option<&Entries>) -> Result<(), Error> {
-    let store = Redb::open(path)?;
+/// Creates a store that continues after `revision`, so that it does not count as older than the snapshots.
+fn create(path: &Path, revision: u64, entries: Option<&Entries>) -> Result<(), Error> {
+    let opened = file::create_at(path, revision)?;
+    let store = Redb::start(path.display().to_string(), opened, Box::new(|_| Err(Error::Closed)))?;
+
     // Submitting all transactions before waiting lets them share commits.
     let mut writes: Vec<Pending> = Vec::new();
     for (key, value) in entries.into_iter().flatten() {

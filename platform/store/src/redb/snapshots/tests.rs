@@ -1,13 +1,20 @@
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::journal::JOURNAL;
 use super::{LATEST, PREVIOUS, Selection, Snapshots, damaged_files, directory, open_or_recover};
-use crate::{Error, Redb, Store, Txn};
+use crate::{Entry, Error, Redb, Store, Txn};
 
-const SELECTION: Selection = Selection { is_included: |key| key != "excluded", can_wait: |key| key == "lease" };
+const SELECTION: Selection =
+    Selection { is_included: |key| key != "excluded", can_wait: |key| key == "lease", history };
+
+fn history(entries: &[Entry]) -> BTreeSet<String> {
+    entries.iter().map(|entry| entry.key.clone()).filter(|key| key.starts_with("past/")).collect()
+}
 
 fn start(path: &Path) -> (Arc<Redb>, Snapshots) {
     let store = Arc::new(open_or_recover(path).unwrap());
@@ -107,4 +114,96 @@ fn change_that_can_wait_causes_no_snapshot() {
     // The wait ends with an error only if it is still waiting for a change when the store closes.
     drop(store);
     assert!(super::await_first_change(&mut watch, SELECTION).is_err());
+}
+
+/// Commits `txn` and takes a snapshot.
+fn save(path: &Path, txn: Txn) {
+    let store = Arc::new(Redb::open(path).unwrap());
+    store.commit(txn).unwrap();
+    drop(Snapshots::start(store, path, path.with_file_name("volatile"), SELECTION).unwrap());
+}
+
+/// Creates a store whose snapshot has the keys `a`, `b` and `c`, but whose file lacks `c`.
+fn store_that_went_back(parent: &Path) -> PathBuf {
+    let path = store_with_snapshots(parent);
+    // Opening the store deletes this key, which must not make up for the lost revision.
+    let store = Redb::open(&path).unwrap();
+    let lease = store.grant(Duration::from_hours(1)).unwrap();
+    store.commit(Txn::new().put_leased("excluded", "", lease)).unwrap();
+    let older = fs::read(&path).unwrap();
+
+    store.commit(Txn::new().put("c", "")).unwrap();
+    drop(Snapshots::start(Arc::new(store), &path, parent.join("volatile"), SELECTION).unwrap());
+    fs::write(&path, older).unwrap();
+    path
+}
+
+#[test]
+fn store_that_is_older_than_its_snapshot_is_recovered_once() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = store_that_went_back(parent.path());
+    assert!(matches!(Redb::open(&path), Err(Error::Corrupt { .. })));
+
+    for _ in 0..2 {
+        assert_eq!(keys(&open_or_recover(&path).unwrap()), ["a", "b", "c"]);
+        assert_eq!(damaged_files(&path).len(), 1);
+    }
+}
+
+#[test]
+fn store_that_went_back_is_reported_but_not_replaced_by_something_older() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = store_that_went_back(parent.path());
+    fs::write(directory(&path).join(LATEST), "{").unwrap();
+
+    assert_eq!(keys(&open_or_recover(&path).unwrap()), ["a", "b", "excluded"]);
+    assert_eq!(damaged_files(&path).len(), 1);
+}
+
+#[test]
+fn history_is_recovered_as_of_the_snapshot_but_is_not_written_again() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("store.redb");
+    let size = |name: &str| fs::metadata(directory(&path).join(name)).unwrap().len();
+    save(&path, Txn::new().put("a", "").put("past/large", vec![b'x'; 10_000]).put("past/1", ""));
+    let before = size(JOURNAL);
+    save(&path, Txn::new().put("b", "").delete("past/1").put("past/2", ""));
+    assert!(size(LATEST) + size(JOURNAL) - before < 1000);
+
+    fs::write(&path, "").unwrap();
+    assert_eq!(keys(&open_or_recover(&path).unwrap()), ["a", "b", "past/2", "past/large"]);
+
+    fs::write(&path, "").unwrap();
+    fs::write(directory(&path).join(LATEST), "{").unwrap();
+    assert_eq!(keys(&open_or_recover(&path).unwrap()), ["a", "past/1", "past/large"]);
+}
+
+#[test]
+fn journal_stays_bounded_and_survives_a_torn_line() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("store.redb");
+    let journal = directory(&path).join(JOURNAL);
+    for round in 0..20 {
+        save(&path, Txn::new().put("past/1", vec![round; 100_000]));
+    }
+    let contents = fs::read(&journal).unwrap();
+    assert!(contents.len() < 1_500_000);
+
+    fs::write(&journal, &contents[..contents.len() - 10]).unwrap();
+    save(&path, Txn::new().put("past/2", ""));
+    fs::write(&path, "").unwrap();
+    let store = open_or_recover(&path).unwrap();
+    assert_eq!(keys(&store), ["past/1", "past/2"]);
+    assert_eq!(store.get("past/1").unwrap().unwrap().value[0], 19);
+}
+
+#[test]
+fn snapshot_of_a_version_without_the_journal_is_recovered_as_it_is() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("store.redb");
+    save(&path, Txn::new().put("past/1", ""));
+    fs::write(directory(&path).join(LATEST), "{\"trunkline_store\":3}\n{\"key\":\"past/2\",\"value\":1}\n").unwrap();
+
+    fs::write(&path, "").unwrap();
+    assert_eq!(keys(&open_or_recover(&path).unwrap()), ["past/2"]);
 }
