@@ -274,7 +274,7 @@ pub(super) fn remove_subnet(spec: &mut NetworkSpec, subnet: IpNet) {
 /// Rejects driver options that differ from those of the existing `network`, because they would have no effect.
 fn check_options(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     let kind = network.settings.driver.kind();
-    option::reject_ignored_protection(kind, &spec.options)?;
+    option::Protection::of(network).require(&spec.options)?;
     let (mut requested, _) = option::normalize(kind, &spec.options)?;
     let (mut configured, _) = option::normalize(kind, &network.options)?;
     configured.insert("dns", network.settings.dns.to_string());
@@ -288,7 +288,7 @@ fn check_options(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<
         }
     }
 
-    let differing = option::TABLE.iter().find(|known| {
+    let differing = option::TABLE.iter().filter(|known| !known.is_ignored_by(&network.settings)).find(|known| {
         let Some(value) = requested.get(known.key) else { return false };
         let current = configured.get(known.key).map(String::as_str).or(known.default);
         current.is_none_or(|current| !known.values_match(value, current))

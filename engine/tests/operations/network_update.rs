@@ -18,7 +18,7 @@ use crate::fixture::faults::{Component, Fault, arm, count, disarm};
 use crate::fixture::{TestEngine, path, spec};
 
 /// Parses space-separated `FLAG:VALUE` items, named after the flags of `trunkline network update`.
-fn changes(items: &str) -> NetworkUpdate {
+pub(crate) fn changes(items: &str) -> NetworkUpdate {
     let mut update = NetworkUpdate::default();
     for (flag, value) in items.split(' ').map(|item| item.split_once(':').unwrap()) {
         let pair = value.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));

@@ -9,26 +9,38 @@ use crate::assert_error;
 use crate::definitions::attach;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
-use crate::network_update::update;
+use crate::network_update::{changes, update};
 
 /// Drivers, each with an option that it would ignore.
 const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("ipvlan", "guard", "true"),
-    ("overlay", "guard", ""),
     ("ipvlan", "via", "10.1.0.254"),
-    ("macvlan", "routers", "10.1.0.254"),
     ("ipvlan", "macvlan_mode", "private"),
     ("ipvlan", "macvlan_mode", "vepa"),
     ("overlay", "macvlan_mode", "source"),
     ("macvlan", "ipvlan_flag", "private"),
     ("overlay", "vlan", "20"),
-    ("overlay", "dhcp_servers", "10.1.0.1"),
     ("macvlan", "secure", "yes"),
     ("overlay", "com.docker.network.bridge.enable_icc", "false"),
     ("overlay", "com.docker.network.bridge.enable_ip_masquerade", "false"),
     ("overlay", "com.docker.network.bridge.host_binding_ipv4", "127.0.0.1"),
     ("overlay", "com.docker.network.bridge.gateway_mode_ipv4", "isolated"),
     ("macvlan", "com.docker.network.internal", "true"),
+];
+
+/// Networks, each with an option that it ignores at no cost to its containers. `internal` stands for the flag.
+const HARMLESS: &[(&str, &str, &str, &str)] = &[
+    ("overlay", "", "guard", "true"),
+    ("overlay", "", "dhcp_servers", "10.1.0.1"),
+    ("macvlan", "", "dhcp_servers", "10.1.0.1"),
+    ("macvlan", "", "routers", "10.1.0.254"),
+    ("ipvlan", "", "routers", "10.1.0.254"),
+    ("overlay", "internal", "com.docker.network.bridge.enable_ip_masquerade", "false"),
+    ("overlay", "internal", "com.docker.network.bridge.host_binding_ipv4", "127.0.0.1"),
+    ("overlay", "internal", "com.docker.network.bridge.gateway_mode_ipv4", "isolated"),
+    ("macvlan", "internal", "com.docker.network.internal", "true"),
+    ("macvlan", "macvlan_mode=private", "com.docker.network.bridge.enable_icc", "false"),
+    ("ipvlan", "ipvlan_flag=private", "macvlan_mode", "private"),
 ];
 
 fn network(driver: &str, options: &[(&str, &str)]) -> NetworkSpec {
@@ -62,6 +74,71 @@ fn protection_that_the_driver_lacks_is_refused() {
             assert_error(&result.unwrap_err(), ErrorCode::InvalidOption, &[&format!("option {key}"), driver]);
         }
         host.engine().remove_network("n").unwrap();
+    }
+}
+
+#[test]
+fn option_that_is_harmless_to_ignore_is_accepted() {
+    for &(driver, setting, key, value) in HARMLESS {
+        let mut plain = network(driver, setting.split_once('=').as_slice());
+        plain.internal = setting == "internal";
+        let mut definition = plain.clone();
+        definition.options.insert(key.into(), value.into());
+        let accept = |result: Result<(), Error>| result.unwrap_or_else(|error| panic!("{driver} {key}: {error}"));
+
+        let host = &TestHost::standalone();
+        let created = host.engine().create_network(&definition).unwrap();
+        assert!(created.warnings.iter().any(|it| it.starts_with("ignoring") && it.contains(key)), "{driver} {key}");
+        accept(attach(host, Runtime::Podman, "plain", &plain).map(drop));
+        accept(bind(&TestHost::standalone(), None, &definition));
+
+        for runtime in [Runtime::Podman, Runtime::Cni] {
+            let host = &TestHost::standalone();
+            accept(attach(host, runtime, "first", &definition).map(drop));
+            // The option can come and go while containers are running.
+            accept(attach(host, runtime, "second", &plain).map(drop));
+            accept(attach(host, runtime, "third", &definition).map(drop));
+        }
+
+        // A definition can also join a network that lacks the option.
+        let host = &TestHost::standalone();
+        host.engine().create_network(&plain).unwrap();
+        accept(attach(host, Runtime::Podman, "joined", &definition).map(drop));
+        accept(bind(host, Some("n"), &definition));
+        // No update changes a driver's mode, whichever driver the option belongs to.
+        if key != "macvlan_mode" {
+            accept(update(&host.engine(), &format!("opt:{key}={value}")).map(drop));
+        }
+    }
+}
+
+#[test]
+fn update_cannot_turn_a_harmless_option_into_a_broken_promise() {
+    let host = &TestHost::standalone();
+    let isolated = network("overlay", &[("com.docker.network.bridge.gateway_mode_ipv4", "isolated")]);
+    host.engine().create_network(&NetworkSpec { internal: true, ..isolated }).unwrap();
+
+    let error = update(&host.engine(), "opt:host_access=true").unwrap_err();
+    assert_error(&error, ErrorCode::InvalidOption, &["gateway_mode_ipv4"]);
+}
+
+#[test]
+fn update_that_removes_a_protection_warns_about_definitions() {
+    for (key, value) in [("guard", "true"), ("dhcp_servers", "10.1.0.1")] {
+        let host = &TestHost::standalone();
+        let definition = network("macvlan", &[("dhcp", "true"), (key, value)]);
+        host.engine().create_network(&definition).unwrap();
+        let warnings =
+            |items: &str| host.engine().update_network("n", &changes(items), false).unwrap().warnings.concat();
+        assert!(!warnings("opt:mtu=1400").contains("Podman or CNI"));
+
+        let removal = warnings(&format!("opt-rm:{key}"));
+        assert!(removal.contains("Podman or CNI"), "{removal}");
+        assert!(removal.contains(&format!("`trunkline network update -o {key}={value} n`")), "{removal}");
+        for runtime in [Runtime::Podman, Runtime::Cni] {
+            assert_error(&attach(host, runtime, "c", &definition).unwrap_err(), ErrorCode::NetworkMismatch, &[key]);
+        }
+        assert!(!warnings(&format!("opt:{key}={value}")).contains("Podman or CNI"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Error;
+use crate::{DriverKind, Error, Settings};
 
 /// A driver option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +86,16 @@ impl DriverOption {
 
     pub(super) const fn default_note(self, note: &'static str) -> Self {
         Self { default: None, default_note: Some(note), ..self }
+    }
+
+    /// Returns whether `driver` supports this option.
+    pub fn applies_to(&self, driver: DriverKind) -> bool {
+        self.drivers.contains(&driver.to_string().as_str())
+    }
+
+    /// Returns whether this option has nothing to act on in a network with these `settings`.
+    pub fn is_ignored_by(&self, settings: &Settings) -> bool {
+        !self.applies_to(settings.driver.kind()) || (self.key == super::DHCP_SERVERS.key && !settings.dhcp)
     }
 
     /// Returns whether two values of this option mean the same.

@@ -2,14 +2,14 @@
 
 mod declaration;
 mod given;
-pub(crate) mod protection;
+mod protection;
 mod table;
 
 use std::collections::BTreeMap;
 
 pub use declaration::{DriverOption, Update, Values};
 pub(crate) use given::Given;
-pub use protection::reject_ignored_protection;
+pub use protection::{Protection, missing_protections};
 pub use table::*;
 
 use crate::{DriverKind, Error};
@@ -97,7 +97,6 @@ pub fn normalize(
 ) -> Result<(BTreeMap<&'static str, String>, Vec<String>), Error> {
     let mut accepted = BTreeMap::<_, String>::new();
     let mut warnings = Vec::new();
-    let driver_name = driver.to_string();
 
     for (key, value) in given {
         let Some(known) = find(key) else {
@@ -105,7 +104,7 @@ pub fn normalize(
             continue;
         };
 
-        if !known.drivers.contains(&driver_name.as_str()) {
+        if !known.applies_to(driver) {
             if known.key == HOST_ACCESS.key && !known.values_match(value, "false") {
                 return Err(Error::Options(format!(
                     "option {key} does not work with ipvlan, whose containers share the host's MAC address; hint: use \

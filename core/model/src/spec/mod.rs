@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bandwidth::{Bandwidth, Limit};
 use crate::network::{Advertise, BroadcastQueue, Settings};
-use crate::option::{DriverOption, Given};
+use crate::option::{DriverOption, Given, Protection};
 use crate::{Driver, DriverKind, Error, IpvlanFlag, MacvlanMode, Name, NameKind, Parent, Subnet, Vni, option, subnet};
 
 /// The number of times that Docker announces a new address.
@@ -94,7 +94,7 @@ impl NetworkSpec {
         let name = Name::new(NameKind::Network, &self.name)?;
         let kind = if self.driver.is_empty() { DriverKind::Macvlan } else { self.driver.parse()? };
         let (options, mut warnings) = option::normalize(kind, &self.options)?;
-        option::reject_ignored_protection(kind, &self.options)?;
+        Protection { driver: kind, internal: self.internal, options: &self.options }.require(&self.options)?;
         let given = &Given(options);
 
         let parent = Parent::parse(
@@ -106,6 +106,9 @@ impl NetworkSpec {
         reject_loopback(kind, &parent)?;
         let mut settings = self.settings(kind, given, &parent)?;
         self.check_settings(&settings, given, &parent)?;
+        if given.get(option::DHCP_SERVERS).is_some_and(|servers| !servers.is_empty()) && !settings.dhcp {
+            warnings.push("ignoring option dhcp_servers, which applies only with -o dhcp=true".into());
+        }
 
         let vni = overlay::vni(given.get(option::VXLANID_LIST), &mut warnings)?;
         let onlink = given.flag(option::ONLINK)?;

@@ -10,7 +10,7 @@ use std::fmt;
 pub use history::{Definition, History};
 use serde::{Deserialize, Serialize};
 
-use crate::option::{DriverOption, Update};
+use crate::option::{DriverOption, Protection, Update};
 use crate::{Error, Network, NetworkId, NetworkSpec, Runtime, Settings, Subnet, option, setup, subnet};
 
 /// Changes to a network. The fields correspond to the flags of `trunkline network update`. Other settings are kept.
@@ -114,15 +114,19 @@ impl NetworkUpdate {
     }
 
     fn change_options(&self, network: &mut Network) -> Result<(), Error> {
-        option::reject_ignored_protection(network.settings.driver.kind(), &self.options)?;
         // Reject a mistyped key, which would otherwise remove nothing.
         let removed = self.remove_options.iter().map(|key| (key.clone(), String::new())).collect();
         option::normalize(network.settings.driver.kind(), &removed)?;
 
         let changed: BTreeSet<&str> =
             self.options.keys().chain(&self.remove_options).map(|key| option::canonical_key(key)).collect();
-        network.options.retain(|key, _| !changed.contains(option::canonical_key(key)));
-        network.options.extend(self.options.clone());
+        let mut requested = spec_of(network).options;
+        for options in [&mut network.options, &mut requested] {
+            options.retain(|key, _| !changed.contains(option::canonical_key(key)));
+            options.extend(self.options.clone());
+        }
+        // An option that was harmless to ignore may depend on one that changes now.
+        Protection::of(network).require(&requested)?;
 
         // Running containers depend on the DNS server, so it stays when the option that implied it changes.
         let is_implied = network.settings.mdns && !network.options.contains_key(option::DNS.key);
@@ -204,7 +208,7 @@ fn range_text(subnet: &Subnet) -> String {
 pub fn spec_of(network: &Network) -> NetworkSpec {
     // Earlier versions stored protections that the driver ignores, and such a network must stay usable.
     let mut options = network.options.clone();
-    options.retain(|key, value| option::protection::alternative(network.settings.driver.kind(), key, value).is_none());
+    options.retain(|key, value| !Protection::of(network).lacks(key, value));
 
     let subnets = &network.subnets;
     NetworkSpec {
@@ -253,7 +257,8 @@ fn fixed_settings_match(old: &Settings, new: &Settings) -> bool {
 
 /// Returns a changed option that running endpoints cannot follow.
 pub fn offline_option(old: &Network, new: &Network) -> Option<&'static str> {
-    changed_options(old, new).find(|option| option.update != Update::Live).map(|option| option.key)
+    let mut changed = changed_options(old, new).filter(|option| !option.is_ignored_by(&new.settings));
+    changed.find(|option| option.update != Update::Live).map(|option| option.key)
 }
 
 /// Lists the settings that differ between two versions of a network, sorted by name.

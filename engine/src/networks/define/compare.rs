@@ -1,7 +1,7 @@
 //! Compares a network with a definition, ignoring values that the definition leaves to be chosen automatically.
 
 use model::update::{Definition, changes};
-use model::{LinkName, Network, Resolved, Subnet};
+use model::{LinkName, Network, Resolved, Subnet, option};
 
 use crate::context::Context;
 use crate::networks::local_parent;
@@ -70,13 +70,8 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
 
 /// Describes a protection that `definition` asks for and `network` lacks. Such a definition must not count as outdated.
 pub(super) fn missing_protection(network: &Network, definition: &Resolved) -> Option<String> {
-    let actual = &network.settings;
-    let requested = &definition.settings;
-    if requested.guard && !actual.guard {
-        return Some("its option guard is false, not true".into());
-    }
-    let trusts_any_server = actual.dhcp_client.servers.is_empty() && !requested.dhcp_client.servers.is_empty();
-    trusts_any_server.then(|| "it lacks the option dhcp_servers".into())
+    let missing = option::missing_protections(&network.settings, &definition.settings);
+    missing.first().map(|option| format!("it lacks the option {}", option.key))
 }
 
 /// Returns the settings of `network` as a base for comparison. It omits the labels and reserved addresses that
@@ -88,10 +83,12 @@ fn implied_definition(network: &Network, definition: &Definition) -> Definition 
     implied.aux = definition.aux.clone();
     implied.aux.retain(|_, address| reserved.contains(&&*address));
 
-    // This option only permits a gateway, which is compared separately.
-    implied.options.remove("onlink");
-    if let Some(value) = definition.options.get("onlink") {
-        implied.options.insert("onlink".to_owned(), value.clone());
+    // An ignored option makes no difference. `onlink` only permits a gateway, which is compared separately.
+    for option in option::TABLE.iter().filter(|it| it.is_ignored_by(&network.settings) || **it == option::ONLINK) {
+        implied.options.remove(option.key);
+        if let Some(value) = definition.options.get(option.key) {
+            implied.options.insert(option.key.to_owned(), value.clone());
+        }
     }
 
     implied.labels.clone_from(&definition.labels);

@@ -92,6 +92,7 @@ fn try_edit(
     }
     validate_on_host(cx, &old, &new)?;
     managers.overlay.require_usable_mtu(cx, &new)?;
+    warnings.extend(safety::lost_protections(&old, &new));
     warnings.extend(safety::advice(cx, &old, &new, &endpoints));
     warnings.extend(limits::current_mtu_warnings(cx, &new));
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::update::offline_option;
-use model::{Endpoint, EndpointId, Network, Runtime};
+use model::{Endpoint, EndpointId, Network, Runtime, option};
 
 use crate::context::Context;
 use crate::interfaces::host_ip;
@@ -163,6 +163,24 @@ fn describe(cx: &Context, endpoints: &[Endpoint], is_affected: impl Fn(&Endpoint
         names.push(format!("and {} more", affected.len() - MAX_LISTED));
     }
     Some(names.join(", "))
+}
+
+/// Returns a warning for each protection that the update removes, because a definition that asks for one does not
+/// attach to a network without it. Such definitions can be on any host or in an orchestrator, so they cannot be listed.
+pub(super) fn lost_protections(old: &Network, new: &Network) -> Vec<String> {
+    let values = option::effective(&old.options);
+    let mut warnings = Vec::new();
+    for option in option::missing_protections(&new.settings, &old.settings) {
+        let key = option.key;
+        let value = values.get(key).map(|value| value.replace(' ', "")).unwrap_or_default();
+        warnings.push(format!(
+            "containers may no longer start from a Podman or CNI definition of this network that has the option {key}; \
+             hint: remove it from those definitions too, or restore it with `trunkline network update -o \
+             {key}={value} {}`",
+            old.name
+        ));
+    }
+    warnings
 }
 
 /// Returns warnings about the parts of an update that need the user's help.

@@ -94,7 +94,8 @@ pub(super) fn common_options() -> Section {
 pub(crate) fn network_options() -> Section {
     let introduction = text(
         "Set options with `-o KEY=VALUE`. For a boolean option, `-o KEY` means `true`. Options for a different driver \
-         are ignored with a warning, unless they would protect the network. Those, and unknown options, are an error.",
+         are ignored with a warning, unless containers would then be less protected than you asked. Those, and unknown \
+         options, are an error.",
     );
     Section {
         title: "Driver options",

@@ -115,6 +115,23 @@ fn containers_keep_their_settings() {
     node.check();
 }
 
+#[test]
+fn options_that_docker_has_ignored_are_dropped_with_a_warning() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    let ignored = "-o com.docker.network.bridge.enable_icc=false -o ipvlan_flag=private -o mode=bridge";
+    node.docker(&format!("network create -d macvlan -o parent=eth0 {ignored} {POOL} lan"));
+    node.start_container("--net lan", "web");
+
+    let migrated = node.daemon.cli(["network", "migrate", "lan"]).unwrap();
+    assert!(migrated.success(), "{migrated}");
+    for key in ["com.docker.network.bridge.enable_icc", "ipvlan_flag", "mode"] {
+        assert!(migrated.stderr.contains(&format!("dropping option {key}")), "{migrated}");
+    }
+    assert_eq!(driver(&node), "trunkline-macvlan");
+    node.ping("web", "192.168.1.254");
+}
+
 fn default_route(node: &DockerHost<'_>, container: &str) -> Option<String> {
     let routes = node.inside(container, "ip route");
     routes.lines().find_map(|line| Some(line.strip_prefix("default via ")?.split(' ').next()?.to_owned()))

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ::daemon::NetworkSummary;
 use ipnet::IpNet;
-use model::{ErrorCode, NetworkSpec, PublishedPorts, Runtime, Subnet};
+use model::{ErrorCode, NetworkSpec, PublishedPorts, Runtime, Subnet, option};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -15,6 +15,18 @@ use crate::error::Error;
 
 /// The first version of Docker whose macvlan and ipvlan drivers reserve no gateway unless the user names one.
 const OPTIONAL_GATEWAY_VERSION: u32 = 29;
+
+/// The options that Docker acts on in a macvlan or ipvlan network.
+const DOCKER_OPTIONS: [&str; 6] = [
+    "parent",
+    "macvlan_mode",
+    "ipvlan_mode",
+    "ipvlan_flag",
+    "com.docker.network.advertise_addr_nmsgs",
+    "com.docker.network.advertise_addr_ms",
+];
+/// The prefix of the options in which some versions of Docker repeat the flags `--ipv4` and `--ipv6`.
+const FAMILY_FLAGS: &str = "com.docker.network.enable_ipv";
 
 /// The provider of a network's driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,7 +162,10 @@ impl Definition {
 
         request["EnableIPv4"] = self.enable_ipv4.into();
         request["EnableIPv6"] = self.enable_ipv6.into();
-        request["Options"] = json!(self.options);
+        request["Options"] = match driver {
+            Driver::BuiltIn => json!(self.options),
+            Driver::Trunkline => json!(self.migrated_options(version)),
+        };
         request["Labels"] = json!(self.labels);
         request["IPAM"] = match driver {
             Driver::BuiltIn => json!(self.ipam),
@@ -206,19 +221,43 @@ impl Definition {
         has_family && !self.internal && !(has_opted_out && self.uses_gateways())
     }
 
+    /// Returns the keys of the options that the network loses in the Docker of this major `version`.
+    pub(super) fn dropped_options(&self, version: u32) -> Vec<&String> {
+        let migrated = self.migrated_options(version);
+        self.options.iter().flat_map(BTreeMap::keys).filter(|key| !migrated.contains_key(*key)).collect()
+    }
+
+    /// Returns the options for Trunkline's driver. Docker accepts any option and cannot remove one, so an option that
+    /// Docker has ignored must never be the reason why Trunkline refuses the network.
+    fn migrated_options(&self, version: u32) -> BTreeMap<String, String> {
+        let mut options = self.options.clone().unwrap_or_default();
+        let Ok(driver) = self.driver.parse() else { return options };
+
+        options.retain(|key, _| {
+            key.starts_with(FAMILY_FLAGS) || option::find(key).is_some_and(|it| it.applies_to(driver))
+        });
+        if self.spec_with("trial", version, options.clone()).resolve().is_err() {
+            options.retain(|key, _| key.starts_with(FAMILY_FLAGS) || DOCKER_OPTIONS.contains(&key.as_str()));
+        }
+        options
+    }
+
     /// Returns the same settings as a Trunkline network called `name`, in the Docker of this major `version`.
     pub(super) fn spec(&self, name: &str, version: u32) -> NetworkSpec {
+        self.spec_with(name, version, self.migrated_options(version))
+    }
+
+    fn spec_with(&self, name: &str, version: u32, options: BTreeMap<String, String>) -> NetworkSpec {
         let mut spec = NetworkSpec {
             name: name.to_owned(),
             driver: self.driver.clone(),
             ipv6: self.enable_ipv6,
             internal: self.internal,
-            options: self.options.clone().unwrap_or_default(),
+            options,
             labels: [(Runtime::Docker.network_label(), self.id.clone())].into(),
             ..NetworkSpec::default()
         };
-        // Some versions repeat these flags among the options.
-        spec.options.retain(|key, _| !key.starts_with("com.docker.network.enable_ipv"));
+        spec.options.retain(|key, _| !key.starts_with(FAMILY_FLAGS));
 
         // Docker lists a subnet once for each of its ranges, and uses the first gateway.
         for pool in self.plugin_pools(version) {
@@ -254,6 +293,33 @@ mod tests {
         assert_eq!(gateway(Driver::Trunkline, 29), "10.30.0.0");
         assert_eq!(gateway(Driver::Trunkline, 26), "10.30.0.1");
         assert_eq!(gateway(Driver::BuiltIn, 29), "");
+    }
+
+    #[test]
+    fn option_that_docker_has_ignored_is_no_obstacle() {
+        for (key, value, is_kept) in [
+            ("ipvlan_flag", "private", true),
+            ("com.docker.network.driver.mtu", "1400", true),
+            ("com.docker.network.enable_ipv6", "false", true),
+            ("com.docker.network.bridge.enable_icc", "false", false),
+            ("macvlan_mode", "private", false),
+            ("guard", "true", false),
+            ("host_access", "true", false),
+            ("mode", "l2", false),
+            ("network", "other", false),
+            ("subnet", "10.30.0.0/24", false),
+            ("mtu", "large", false),
+            ("dhcp_timeout", "5", false),
+        ] {
+            let mut definition = with_pools(json!([{ "Subnet": "10.30.0.0/24" }]));
+            definition.options.get_or_insert_default().insert(key.into(), value.into());
+            let options = |driver| definition.request(driver, 29)["Options"].take();
+
+            definition.spec("lan", 29).resolve().unwrap();
+            assert_eq!(options(Driver::Trunkline).get(key).is_some(), is_kept, "{key}");
+            assert_eq!(options(Driver::Trunkline)["parent"], "eth0", "{key}");
+            assert_eq!(options(Driver::BuiltIn)[key], value);
+        }
     }
 
     #[test]

@@ -37,6 +37,9 @@ pub(super) fn check_settings(session: &Session, docker: &Docker, definition: &De
     }
 
     let plan = daemon.send(&call::plan_network(&spec))?;
+    for key in definition.dropped_options(docker.version) {
+        output::warn(&format!("dropping option {}, which Docker's driver ignores too", key.escape_debug()));
+    }
     for warning in &plan.warnings {
         output::warn(&warning.replace(&unused_name, name));
     }
