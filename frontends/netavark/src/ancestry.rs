@@ -2,7 +2,8 @@
 //!
 //! A plugin gets the same input for `podman network disconnect` as for the first half of `podman network reload`. It is
 //! not called again if the second half fails in another driver, so only the command can tell the two apart.
-//! Likewise, a restart after a crash looks just like `podman restart`.
+//! Likewise, a restart after a crash looks just like `podman restart`, and a network that has lost its options in
+//! Podman's Docker API looks like one from `podman network create --disable-dns`.
 
 use std::fs;
 use std::os::unix::process;
@@ -18,6 +19,25 @@ pub(crate) fn reloading_podman() -> Option<u32> {
 /// Returns whether the plugin runs for the command that applies the restart policy of a container that has exited.
 pub(crate) fn is_cleanup() -> bool {
     find_command(["container", "cleanup"]).is_some()
+}
+
+/// Returns whether the plugin runs for a request to Podman's API, which serves both Docker's clients and Podman's own.
+pub(crate) fn is_api_request() -> bool {
+    find_command(["system", "service"]).is_some()
+}
+
+/// Returns whether a process on this host is running `podman network create --disable-dns` for the network `name`. With
+/// `--remote`, that process is no ancestor of the plugin. Docker's command has no such flag.
+pub(crate) fn is_created_without_dns(name: &str) -> bool {
+    let Ok(processes) = fs::read_dir("/proc") else { return false };
+    let mut command_lines = processes.flatten().filter_map(|process| fs::read(process.path().join("cmdline")).ok());
+    command_lines.any(|command_line| creates_without_dns(&command_line, name))
+}
+
+fn creates_without_dns(command_line: &[u8], name: &str) -> bool {
+    let has_word = |word: &str| command_line.split(|byte| *byte == 0).any(|found| found == word.as_bytes());
+    let has_flag = has_word("--disable-dns") || has_word("--disable-dns=true");
+    has_command(command_line, ["network", "create"]) && has_flag && has_word(name)
 }
 
 /// Returns the ID of the nearest ancestor that runs the subcommand `command`.
@@ -48,5 +68,12 @@ mod tests {
         assert!(is_reload(b"podman\0--log-level=info\0network\0reload\0--all\0"));
         assert!(!is_reload(b"podman\0network\0disconnect\0lan\0reload\0"));
         assert!(!is_reload(b"sh\0-c\0podman network reload web; podman network disconnect lan web\0"));
+    }
+
+    #[test]
+    fn only_podmans_own_command_for_the_same_network_explains_disabled_dns() {
+        assert!(creates_without_dns(b"podman\0--remote\0network\0create\0--disable-dns\0lan\0", "lan"));
+        assert!(!creates_without_dns(b"podman\0--remote\0network\0create\0--disable-dns\0lan\0", "guest"));
+        assert!(!creates_without_dns(b"docker\0network\0create\0-o\0parent=eth1\0guest\0", "guest"));
     }
 }

@@ -6,7 +6,7 @@
 use model::DriverKind;
 
 use crate::document::{Network, Subnet};
-use crate::{Error, routes, spec};
+use crate::{Error, ancestry, routes, spec};
 
 /// The label that Docker Compose gives to its networks.
 const COMPOSE_NETWORK: &str = "com.docker.compose.network";
@@ -19,14 +19,8 @@ const COMPOSE_NETWORK: &str = "com.docker.compose.network";
 pub fn prepare(kind: DriverKind, network: &mut Network) -> Result<(), Error> {
     let name = network.name.clone();
     let unsupported = |reason: String| Error::Unsupported { name: name.clone(), reason };
-    if is_from_docker_compose(network) {
-        // Without its options, the network could end up on another LAN, or without a protection that it should have.
-        return Err(unsupported(
-            "Podman does not pass on Compose's driver_opts, so the network's options are unknown; hint: create the \
-             network with `podman network create`, and declare it with `external: true` in the Compose file"
-                .into(),
-        ));
-    }
+    // Without its options, the network could end up on another LAN, or without a protection that it should have.
+    reject_lost_options(network).map_err(unsupported)?;
     if let Some(server) = network.network_dns_servers.iter().flatten().next() {
         return Err(unsupported(format!(
             "Podman accepts --dns only with its own DNS server; hint: create the network with -o dns=true instead, and \
@@ -71,14 +65,34 @@ fn check_room_for_gateways(network: &Network) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether Docker Compose has created the network through Podman's Docker API.
+/// Rejects a network that has come through Podman's Docker API.
 ///
 /// For every driver but its own, that API disables DNS and drops all options except the MTU (`CreateNetwork` in
-/// Podman's `pkg/api/handlers/compat/networks.go`). The Python podman-compose passes the options, and sets other
-/// labels.
-fn is_from_docker_compose(network: &Network) -> bool {
-    let has_label = network.labels.as_ref().is_some_and(|labels| labels.contains_key(COMPOSE_NETWORK));
-    has_label && disables_dns(network)
+/// Podman's `pkg/api/handlers/compat/networks.go`). A definition with anything else has therefore lost nothing.
+fn reject_lost_options(network: &Network) -> Result<(), String> {
+    let has_options = network.options.iter().flatten().any(|(key, _)| key != model::option::MTU.key);
+    let has_interface = network.network_interface.as_ref().is_some_and(|name| !name.is_empty());
+    if !disables_dns(network) || has_options || has_interface {
+        return Ok(());
+    }
+
+    // The Python podman-compose passes the options, and sets other labels.
+    if network.labels.as_ref().is_some_and(|labels| labels.contains_key(COMPOSE_NETWORK)) {
+        return Err(
+            "Podman does not pass on Compose's driver_opts, so the network's options are unknown; hint: create \
+                    the network with `podman network create`, and declare it with `external: true` in the Compose file"
+                .into(),
+        );
+    }
+    if ancestry::is_api_request() && !ancestry::is_created_without_dns(&network.name) {
+        return Err(
+            "Podman's Docker API does not pass on driver options such as parent, so the network's options are \
+                    unknown; hint: create the network with `podman network create`, and add -o dns=false if you use \
+                    --disable-dns from another machine"
+                .into(),
+        );
+    }
+    Ok(())
 }
 
 /// Returns whether the user has passed `--disable-dns`.

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use testkit::{DhcpServer, DnsServer, EtcdServer, Host, Podman, Port, ServerLocation, Switch, TestDaemon, until};
 
-use crate::fixtures::advice;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::two_networks::{self, Server};
+use crate::fixtures::{advice, podman_socket};
 
 struct PodmanFixture<'h> {
     daemon: TestDaemon<'h>,
@@ -83,6 +83,32 @@ fn lan() -> (Switch, Host, Host) {
     let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
     host.plug(&switch, "eth0", &Port::Plain).unwrap();
     (switch, host, router)
+}
+
+#[test]
+fn docker_api_is_refused_because_it_drops_options_but_remote_podman_is_not() {
+    let (_switch, host, _router) = lan();
+    let fixture = PodmanFixture::start(&host, &[]);
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
+    let _api = podman_socket::start(&fixture.podman, &fixture.daemon);
+
+    for driver in ["macvlan", "overlay"] {
+        let docker = "docker -H unix:///run/podman/podman.sock network create --subnet 10.1.0.0/24 -o mtu=1400";
+        let created = fixture.daemon.shell(&format!("{docker} -d trunkline-{driver} -o guard=true guest")).unwrap();
+        assert!(!created.success(), "{created}");
+        assert!(created.stderr.contains("`podman network create`"), "{created}");
+    }
+    assert!(!fixture.trunkline("network ls").contains("guest"));
+
+    let mut number = 0;
+    for client in ["", "--remote --url unix:///api.sock"] {
+        for flags in ["", "-o parent=eth0", "--disable-dns", "--disable-dns -o parent=eth0"] {
+            number += 1;
+            let create = format!("network create -d trunkline-macvlan --subnet 10.{number}.0.0/24 {flags} n{number}");
+            fixture.ok(&format!("{client} {create}"));
+        }
+    }
 }
 
 /// Netavark sets a container's networks up in no fixed order.
