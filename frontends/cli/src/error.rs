@@ -71,8 +71,8 @@ pub(crate) enum Error {
     InvalidPolicy { path: PathBuf, source: policy::ParseError },
     /// A change to the policies was stored, but some hosts did not confirm it.
     #[error(
-        "the change is stored, but {failed} of {all} hosts did not confirm that it is in force; hint: a host enforces \
-         it once its daemon can reach the store, and `trunkline check` on that host shows any other problem"
+        "the change is stored, but {failed} of {all} hosts did not confirm that it is in force; hint: see the warning \
+         about each host; one that is unreachable enforces the change once its daemon can reach the store"
     )]
     NotInForce { failed: usize, all: usize },
     /// The sandbox has no log file.

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::context::events::EventKind;
 use crate::error::code::ObjectKind;
 use crate::managers::policy::docker_names::DockerNames;
-use crate::managers::policy::{PolicyManager, impact};
+use crate::managers::policy::{PolicyManager, coverage, impact};
 use crate::schema::access;
 
 /// The maximum number of attempts when other clients change the policies concurrently.
@@ -69,6 +69,10 @@ impl PolicyManager {
 
         let mut warnings: Vec<String> =
             applied.iter().flat_map(|policy| impact::warnings(cx, policy, &members)).collect();
+        // After a real change, each host reports this about its own containers.
+        if dry_run && let Err(error) = coverage::require(cx, applied.iter().copied()) {
+            warnings.push(error.to_string());
+        }
         if is_invalid {
             warnings.push(
                 "this replaces an invalid policy record; hint: check the result with `trunkline policy ls`".into(),

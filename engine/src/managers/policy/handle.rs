@@ -9,7 +9,7 @@ use store::Txn;
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::policy::{PolicyManager, impact};
+use crate::managers::policy::{PolicyManager, coverage, impact};
 use crate::schema::{POLICY, SNAPSHOT, access};
 
 /// Reads and changes the network policies of the host or its cluster.
@@ -102,6 +102,15 @@ impl<'a> Policies<'a> {
             access::commit_to(&*cx.local, "cache", "the policies", txn)?;
         }
         Ok(())
+    }
+
+    /// Checks that the policies with these `names` cover every network of the local containers that they isolate.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a policy for all networks selects a container that is also on a network of another driver.
+    pub fn require_coverage(&self, names: &[String]) -> Result<(), Error> {
+        coverage::require(self.cx, self.compiled().policies().iter().filter(|policy| names.contains(&policy.name)))
     }
 }
 

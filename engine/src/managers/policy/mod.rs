@@ -2,6 +2,7 @@
 //!
 //! The `policy` crate defines what policies mean. All policies are in one store record, which every host watches.
 
+mod coverage;
 mod docker_egress;
 mod docker_names;
 mod edit;

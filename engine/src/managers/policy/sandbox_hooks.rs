@@ -5,13 +5,12 @@ use std::sync::Arc;
 use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, ErrorCode, FindingCode, Network};
-use plan::{LinkInfo, LinkTag};
 
 use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
 use crate::interfaces::sandbox::SandboxLinks;
 use crate::interfaces::{namespaces, sandbox};
-use crate::managers::policy::{PolicyManager, enforce, identity, lan_rulesets};
+use crate::managers::policy::{PolicyManager, coverage, enforce, identity, lan_rulesets};
 use crate::managers::{Manager, SandboxNeed};
 use crate::nftables::Owner;
 use crate::port_filter::PortId;
@@ -182,13 +181,13 @@ impl PolicyManager {
         }
     }
 
-    /// Returns whether a policy for all networks selects the endpoint. Others promise nothing about other interfaces.
+    /// Returns whether a policy for all networks selects the endpoint.
     fn is_isolated_everywhere(&self, cx: &Context, endpoint: &Endpoint) -> bool {
         let compiled = self.source.compiled(cx);
         let registry = cx.registry.lock();
         let Some(network) = registry.networks.get(&endpoint.network) else { return false };
         let identity = identity::identity(network, endpoint);
-        compiled.policies().iter().any(|policy| policy.networks.is_none() && policy.may_select(&identity))
+        compiled.policies().iter().any(|policy| coverage::isolates_everywhere(policy, &identity))
     }
 
     /// Returns the names of the sandbox's interfaces that no policy can cover, and keeps them for the endpoint's view.
@@ -198,38 +197,8 @@ impl PolicyManager {
             return Vec::new();
         }
 
-        let registry = cx.registry.lock();
-        let siblings = registry.endpoints.inside(&endpoint.attachment.namespace);
-        let has_egress = siblings
-            .iter()
-            .filter_map(|sibling| registry.networks.get(&sibling.network))
-            .any(|network| network.settings.driver.is_overlay() && !network.settings.internal);
-        let managed: Vec<LinkTag> = siblings
-            .into_iter()
-            .flat_map(|sibling| [LinkTag::of(sibling.id.as_str()), plan::overlay::egress_tag(sibling)])
-            .collect();
-        drop(registry);
-
-        let mut candidates: Vec<&LinkInfo> = links.others.iter().collect();
-        if let Some(egress) = &links.docker_egress {
-            candidates.push(&egress.inner);
-        }
-
-        let mut names = Vec::new();
-        for link in candidates {
-            // An ifb device only queues the packets of other interfaces.
-            if link.is_ifb() || managed.iter().any(|tag| link.has_tag(*tag)) {
-                continue;
-            }
-            // Docker's egress interface belongs to an overlay, and is as open as that overlay's policies leave it.
-            if has_egress && is_docker_egress(cx, link) {
-                continue;
-            }
-            if link.up {
-                names.push(printable_name(link));
-            }
-        }
-
+        let names =
+            Vec::from_iter(coverage::unmanaged_links(cx, endpoint, links).into_iter().map(coverage::printable_name));
         self.unprotected.lock().insert(endpoint.id.clone(), names.clone());
         names
     }
@@ -237,18 +206,4 @@ impl PolicyManager {
 
 fn lacks_filter(cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> bool {
     cx.filters.is_attached(&PortId::Endpoint(endpoint.id.clone()), &links.netns, links.link.index) == Ok(false)
-}
-
-/// Returns whether the peer of a sandbox's interface is a port of Docker's bridge.
-fn is_docker_egress(cx: &Context, link: &LinkInfo) -> bool {
-    let Some(peer) = link.lower else { return false };
-    let Ok(Some(port)) = cx.kernel.host_link_by_index(peer) else { return false };
-    port.lower == Some(link.index)
-        && port.master.is_some()
-        && sandbox::docker_bridge(cx).is_ok_and(|bridge| bridge == port.master)
-}
-
-/// Returns an interface's name without the control characters that a container could have put in it.
-fn printable_name(link: &LinkInfo) -> String {
-    link.name.replace(char::is_control, "?")
 }

@@ -21,6 +21,17 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct EnforceQuery {
     generation: u64,
+    /// The policies of the request, which must cover their containers. A gap in another one is not the request's fault.
+    #[serde(default)]
+    policies: Vec<String>,
+}
+
+impl EnforceQuery {
+    fn run(&self, app: &App) -> Result<(), engine::Error> {
+        let policies = app.engine.policies();
+        policies.sync(self.generation)?;
+        policies.require_coverage(&self.policies)
+    }
 }
 
 impl Query for EnforceQuery {
@@ -28,7 +39,7 @@ impl Query for EnforceQuery {
     type Response = ();
 
     fn handle(self, app: &App, _: &mut Incoming<'_>) -> Result<(), ApiError> {
-        Ok(app.engine.policies().sync(self.generation)?)
+        Ok(self.run(app)?)
     }
 }
 
@@ -55,10 +66,11 @@ pub(crate) async fn remove(State(app): State<App>, payload: Payload) -> ApiResul
 /// Has every host enforce the current policies, and adds the outcomes to `changed`.
 fn enforce(app: &App, mut changed: PoliciesChanged) -> PoliciesChanged {
     let policies = app.engine.policies();
-    let query = EnforceQuery { generation: policies.generation() };
+    let names = changed.policies.iter().map(|change| change.name.clone()).collect();
+    let query = EnforceQuery { generation: policies.generation(), policies: names };
 
     // This host is missing from the list until it has registered.
-    let local = policies.sync(query.generation).err().map(|error| error.to_string());
+    let local = query.run(app).err().map(|error| error.to_string());
     let mut hosts = vec![HostEnforcement { host: policies.host_name().to_owned(), problem: local }];
 
     let others = app.engine.cached_hosts().into_iter().filter(|host| !host.this).collect();

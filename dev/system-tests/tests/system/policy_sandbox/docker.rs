@@ -7,7 +7,7 @@ use testkit::until;
 
 use super::{
     ALLOWED, DENIED, LAN, OVERLAY, POLICY, apply, count_leaks, create_network, findings, is_answered, leaks, reaches,
-    run_in,
+    run_in, try_apply,
 };
 use crate::fixtures::testbed::{Container, EXTERNAL_NAME, HOST_ADDRESS, INTERNET, Runtime, Testbed};
 
@@ -129,7 +129,7 @@ fn docker_egress_interface_is_covered_from_outside() {
         assert_eq!(view(bed, "name=db")["policy"]["unprotected"], json!([egress(&db).0]));
         apply(bed, &format!("{POLICY}  networks: [app]\n"));
         assert!(!findings(bed).contains("interface_unprotected"));
-        apply(bed, POLICY);
+        assert!(try_apply(bed, POLICY).unwrap_err().0.contains("spec.networks"));
         let late = start(bed, "late", "app", "");
         until!(reaches(&other, INTERNET[0], ALLOWED) && reaches(&late, INTERNET[0], ALLOWED));
         bed.runtime.disconnect("db", "bridge").unwrap();

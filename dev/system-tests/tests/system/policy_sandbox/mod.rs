@@ -2,6 +2,7 @@
 //! macvlan sandboxes, and Docker's own egress interface.
 
 mod bypass;
+mod coverage;
 mod docker;
 mod first_packet;
 mod labels;
@@ -10,7 +11,7 @@ mod older_connections;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::fixtures::testbed::{Container, Driver, Testbed};
+use crate::fixtures::testbed::{Container, Driver, Rejected, Testbed};
 
 const LAN: &str = "--opt=parent=eth0 --subnet=192.168.1.0/24 --gateway=192.168.1.1";
 const OVERLAY: &str = "--subnet=10.9.0.0/24";
@@ -35,9 +36,13 @@ spec:
 ";
 
 fn apply(bed: &Testbed<'_>, policy: &str) {
+    try_apply(bed, policy).unwrap();
+}
+
+fn try_apply(bed: &Testbed<'_>, policy: &str) -> Result<String, Rejected> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, policy).unwrap();
-    bed.trunkline(&format!("policy apply -f {}", file.path().display())).unwrap();
+    bed.trunkline(&format!("policy apply -f {}", file.path().display()))
 }
 
 fn create_network(bed: &Testbed<'_>, name: &str, driver: &'static str, flags: &str) {
