@@ -193,6 +193,7 @@ impl EndpointRequest {
             fixed: false,
             static_mac: false,
             given_web_port: None,
+            secret_labels: Default::default(),
             moved_from: None,
             fingerprint: self.fingerprint,
             created: system::now(),

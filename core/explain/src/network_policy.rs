@@ -258,7 +258,7 @@ pub(crate) fn identity(endpoint: &EndpointView) -> Identity {
     let workload = Workload {
         name: name.to_owned(),
         namespace: container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str).to_owned(),
-        labels: (*endpoint.labels).clone(),
+        labels: endpoint.secret_labels.for_selectors(&endpoint.labels),
     };
     Identity { network, container: Some(workload) }
 }

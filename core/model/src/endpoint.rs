@@ -214,6 +214,9 @@ pub struct Endpoint {
     /// Bandwidth limits, labels, and an explicit metric that overrides `route_priority`.
     #[serde(flatten)]
     pub options: EndpointOptions,
+    /// The labels whose values are omitted as secrets.
+    #[serde(default, skip_serializing_if = "crate::SecretLabels::is_absent")]
+    pub secret_labels: crate::SecretLabels,
     /// Ports that the user has published. Docker itself publishes those of its overlay containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,

@@ -25,6 +25,7 @@ pub struct Workload {
     /// The Kubernetes or Nomad namespace, or [`Workload::DEFAULT_NAMESPACE`] under other runtimes.
     pub namespace: String,
     /// The container's labels, with the markers of [`Labels`] for those that are unknown or may come from its image.
+    /// An omitted value counts as a hidden secret, so pass recorded labels through [`model::SecretLabels`].
     pub labels: BTreeMap<String, String>,
 }
 

@@ -184,14 +184,18 @@ pub(crate) fn name_endpoint(
     identify(cx, managers, &id, labels, |current| Endpoint { aliases, container: container.clone(), ..current })
 }
 
-/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown. Omits
-/// pods.
+/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown or
+/// outdated. Omits pods.
 pub(crate) fn unlabeled_containers(cx: &Context) -> BTreeMap<EndpointId, Name> {
     let registry = cx.registry.lock();
     let mut unlabeled = BTreeMap::new();
     for endpoint in registry.endpoints.values() {
         let lacks_servers = dns::podman::is_podmans(endpoint) && endpoint.container.dns_servers.is_none();
-        if (endpoint.options.labels.contains_key(Labels::UNKNOWN) || lacks_servers)
+        let labels = &endpoint.options.labels;
+        // The containers of Docker are all read again whenever the daemon starts.
+        let is_outdated =
+            endpoint.owner.is_some() && !endpoint.is_docker() && endpoint.secret_labels.is_outdated(labels);
+        if (labels.contains_key(Labels::UNKNOWN) || is_outdated || lacks_servers)
             && endpoint.container.namespace.is_none()
             && let Some(container) = &endpoint.container.id
         {
@@ -232,8 +236,10 @@ pub(crate) fn identify(
 
     let mut named = renamed(current.clone());
     let is_selected = |key: &str| managers.policy.needs_secret(cx, key);
-    match labels.map(|labels| current.options.labels.with_container_labels(labels, is_selected)) {
-        Some(Ok(labels)) => {
+    match labels.map(|labels| current.secret_labels.add_container_labels(&current.options.labels, labels, is_selected))
+    {
+        Some(Ok((labels, secret_labels))) => {
+            named.secret_labels = secret_labels;
             named.options.labels = labels;
             named.identified = true;
         }

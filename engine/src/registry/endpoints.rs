@@ -196,6 +196,7 @@ impl LocalEndpoints {
         local.endpoint.aliases.clone_from(&endpoint.aliases);
         local.endpoint.container.clone_from(&endpoint.container);
         local.endpoint.options.labels.clone_from(&endpoint.options.labels);
+        local.endpoint.secret_labels.clone_from(&endpoint.secret_labels);
         local.endpoint.sysctls.clone_from(&endpoint.sysctls);
         local.endpoint.identified = endpoint.identified;
         local.endpoint.not_ready = endpoint.not_ready;
@@ -416,6 +417,7 @@ fn differs_from_stored(own: &Endpoint, stored: &Endpoint) -> bool {
     own.aliases != stored.aliases
         || own.container != stored.container
         || own.options.labels != stored.options.labels
+        || own.secret_labels != stored.secret_labels
         || own.identified != stored.identified
         || own.learned != stored.learned
         || own.sysctls != stored.sysctls

@@ -271,6 +271,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         mdns_names: Vec::new(),
         container: Container { id: container_id, ..endpoint.container.clone() },
         labels: endpoint.options.labels.clone(),
+        secret_labels: endpoint.secret_labels.clone(),
         identity_unknown: !endpoint.is_identified(),
         not_ready: endpoint.not_ready,
         network_id: network.id.clone(),

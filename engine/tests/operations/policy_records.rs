@@ -1,7 +1,7 @@
 //! Tests how policies are stored: atomic changes, and recovery from lost or invalid records.
 
 use model::request::EndpointSpec;
-use model::{EndpointId, EndpointOptions, ErrorCode, Labels};
+use model::{Container, EndpointId, EndpointOptions, ErrorCode, Labels, Owner, Runtime};
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
 use serde_json::Value;
 use store::{Store, Txn};
@@ -238,4 +238,46 @@ fn label_that_looks_secret_is_recorded_only_if_a_policy_selects_by_it() {
     // The first container's value is unknown, so it is isolated although no policy is certain to select it.
     assert_eq!([&early, &late, &other].map(selecting), [Some(0), Some(1), None]);
     assert!(host.findings().concat().contains("label tenant.key"), "{:?}", host.findings());
+}
+
+#[test]
+fn value_that_no_selector_can_name_isolates_nobody_once_an_older_record_is_corrected() {
+    let cluster = Cluster::new(2);
+    let [host, other] = &cluster.hosts[..] else { unreachable!() };
+    host.engine().create_network(&spec("macvlan", "lan", &["10.9.0.0/24"], &[("parent", "eth0")])).unwrap();
+    let owner = Owner { runtime: Runtime::Cni, container: "audit".into(), ifname: "eth0".into() };
+    let container = Container { id: Container::field("audit"), ..Container::default() };
+    let endpoint = EndpointSpec { owner: Some(owner), container, ..EndpointSpec::default() };
+    let id = host.attach_as("lan", "audit", endpoint).unwrap().id;
+    let labels = [("routing.key".to_owned(), "orders.*".to_owned())].into();
+    let describe = || host.engine().describe_container(&id, Some(&labels), false, None).unwrap();
+    describe();
+
+    apply(host, &document("p", "containerSelector: {matchLabels: {routing.key: orders.created.eu}}")).unwrap();
+    let assert_selected = |expected: usize| {
+        cluster.await_sync();
+        host.engine().policies().sync(0).unwrap();
+        assert_eq!(host.engine().endpoints().iter().filter(|endpoint| endpoint.policy.is_some()).count(), expected);
+        assert_eq!(host.engine().unlabeled_containers().len(), expected);
+        // Another host judges by the record in the store.
+        until!(apply_again(other).warnings.concat().contains("hidden as secrets") == (expected > 0));
+    };
+    assert_selected(0);
+
+    host.stop();
+    for (store, prefix) in [(&*cluster.server.store() as &dyn Store, "endpoint/"), (&*host.local, "cache/endpoint/")] {
+        for (key, mut record) in records(store, prefix) {
+            record.as_object_mut().unwrap().remove("secret_labels").unwrap();
+            store.commit(Txn::new().put(key, serde_json::to_vec(&record).unwrap())).unwrap();
+        }
+    }
+    host.start();
+    assert_selected(1);
+    describe();
+    assert_selected(0);
+}
+
+/// Applies the stored policy again, for the sake of the warnings.
+fn apply_again(host: &TestHost) -> PoliciesChanged {
+    apply(host, &host.engine().policies().list()[0].source).unwrap()
 }

@@ -288,6 +288,7 @@ pub(crate) mod tests {
             aliases: Vec::new(),
             labels: Default::default(),
             mdns_names: Vec::new(),
+            secret_labels: Default::default(),
             identity_unknown: false,
             exposed: None,
             web_port: None,

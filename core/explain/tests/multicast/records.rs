@@ -26,6 +26,7 @@ fn endpoint(n: u8) -> EndpointView {
         mdns_names: Vec::new(),
         container: Default::default(),
         labels: Default::default(),
+        secret_labels: Default::default(),
         identity_unknown: false,
         exposed: None,
         web_port: None,

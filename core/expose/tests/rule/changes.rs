@@ -112,6 +112,7 @@ pub(super) fn endpoint(number: usize, Target { exposed, container, aliases, opti
         fixed: false,
         static_mac: false,
         given_web_port: None,
+        secret_labels: Default::default(),
         moved_from: None,
         route_priority: 0,
         fingerprint: 0,

@@ -35,6 +35,9 @@ pub struct EndpointView {
     /// Labels by which network policies select the endpoint.
     #[serde(default, skip_serializing_if = "crate::Labels::is_empty")]
     pub labels: crate::Labels,
+    /// Keys of the labels whose values are omitted because they look secret. No selector matches other omitted values.
+    #[serde(default, skip_serializing_if = "crate::SecretLabels::is_absent")]
+    pub secret_labels: crate::SecretLabels,
     /// Whether Docker has yet to report the container's name and labels.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub identity_unknown: bool,

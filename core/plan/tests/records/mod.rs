@@ -70,6 +70,7 @@ pub(crate) fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) ->
         fixed: false,
         static_mac: false,
         given_web_port: None,
+        secret_labels: Default::default(),
         moved_from: None,
         fingerprint: 0,
         exposed: None,

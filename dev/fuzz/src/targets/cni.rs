@@ -71,6 +71,7 @@ fn endpoint() -> EndpointView {
         aliases: Vec::new(),
         labels: Default::default(),
         mdns_names: Vec::new(),
+        secret_labels: Default::default(),
         identity_unknown: false,
         exposed: None,
         web_port: None,

@@ -1,7 +1,7 @@
 //! The attach stage that reserves a name, a MAC address and IP addresses in one step, under the registry lock.
 
 use ledger::Input;
-use model::{Endpoint, EndpointId, Network, NetworkId};
+use model::{Endpoint, EndpointId, Network, NetworkId, SecretLabels};
 
 use crate::addresses::assign::{Allocation, Question};
 use crate::addresses::{allocate, assign, previous, slots};
@@ -42,7 +42,7 @@ pub(super) fn reserve(
     mut request: EndpointRequest,
     Attempt { priority, shortage }: Attempt<'_>,
 ) -> Result<Reservation, Error> {
-    request.options.labels.omit_secrets(|key| managers.policy.needs_secret(cx, key));
+    let secret_labels = SecretLabels::hide(&mut request.options.labels, |key| managers.policy.needs_secret(cx, key));
 
     let random = system::entropy()?;
     let mut registry = cx.registry.lock();
@@ -61,6 +61,7 @@ pub(super) fn reserve(
 
     let mut endpoint =
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
+    endpoint.secret_labels = secret_labels;
     // A Docker container that cannot be identified may be given a stopped one's assignment as a guess, but must not get
     // an address that was requested with the `ip` option. With macvlan, `static_mac` prevents that by withholding the
     // MAC address that has the lease. An ipvlan endpoint has none, so its IP address is marked as static instead.

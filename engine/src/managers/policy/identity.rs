@@ -30,7 +30,8 @@ fn workload(endpoint: &Endpoint) -> Workload {
 
     let prefix = if container.rootless { Workload::USER_PREFIX } else { "" };
     let namespace = container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str);
-    Workload { name, namespace: format!("{prefix}{namespace}"), labels: (*endpoint.options.labels).clone() }
+    let labels = endpoint.secret_labels.for_selectors(&endpoint.options.labels);
+    Workload { name, namespace: format!("{prefix}{namespace}"), labels }
 }
 
 /// Returns whether the policies restrict an endpoint in either direction.

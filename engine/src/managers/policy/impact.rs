@@ -130,8 +130,8 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
     }
     if let Some(list) = list(selected.iter().copied().filter(|member| !policy.selects(&member.identity))) {
         warnings.push(format!(
-            "policy {name} isolates containers whose labels are unknown or come from their image: {list}; hint: run \
-             `trunkline check` on their hosts"
+            "policy {name} isolates containers whose labels are unknown, are hidden as secrets or come from their \
+             image: {list}; hint: run `trunkline check` on their hosts"
         ));
     }
 

@@ -147,7 +147,8 @@ impl PolicyManager {
 
 /// Explains why a selector cannot decide about an endpoint.
 fn doubt(compiled: &Compiled, endpoint: &Endpoint) -> String {
-    let mut omitted = endpoint.options.labels.iter().filter(|(_, value)| value.ends_with(Labels::OMITTED));
+    let labels = endpoint.secret_labels.for_selectors(&endpoint.options.labels);
+    let mut omitted = labels.iter().filter(|(_, value)| value.ends_with(Labels::OMITTED));
     if let Some((key, _)) = omitted.find(|(key, _)| compiled.needs_secret(key)) {
         return format!("its label {key} was not recorded; hint: restart the container, or select by another label");
     }

@@ -103,6 +103,7 @@ impl Redact for EndpointView {
             mdns_names: self.mdns_names,
             container: model::Container { id: None, ..self.container },
             labels: model::Labels::default(),
+            secret_labels: model::SecretLabels::default(),
             identity_unknown: self.identity_unknown,
             not_ready: self.not_ready,
             has_web_port_option: self.has_web_port_option,

@@ -52,3 +52,29 @@ fn docker_image_labels_grant_nothing() {
 fn podman_labels_count_once_they_are_known() {
     check(Runtime::Podman);
 }
+
+fn check_bystander(kind: Runtime) {
+    Testbed::run(kind, |bed| {
+        let _api = bed.runtime.start_api();
+        create_network(bed, "app", "overlay", OVERLAY);
+        let flags = ["--label=routing.key=orders.*".to_owned(), "--label=dbPass=hunter2".to_owned()];
+        bed.runtime.start("audit", "app", &flags).unwrap();
+        let listing = || bed.trunkline("endpoint ls --format json").unwrap();
+        until!(listing().contains("dbPass"));
+
+        apply(bed, &POLICY.replace("app: db", "routing.key: orders.created.eu"));
+        assert!(!bed.trunkline("policy ls --format json").unwrap().contains("audit"));
+        until!(reaches(&bed.runtime.container("audit"), INTERNET[0], DENIED));
+        assert!(!listing().contains("hunter2"));
+    });
+}
+
+#[test]
+fn docker_container_is_not_isolated_for_a_value_that_cannot_match() {
+    check_bystander(Runtime::Docker);
+}
+
+#[test]
+fn podman_container_is_not_isolated_for_a_value_that_cannot_match() {
+    check_bystander(Runtime::Podman);
+}

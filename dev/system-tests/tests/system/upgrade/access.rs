@@ -76,6 +76,23 @@ fn stored_policy_with_an_empty_from_keeps_its_meaning() {
     assert_only_the_listed_port_is_open(&node);
 }
 
+#[test]
+fn running_container_is_not_isolated_for_a_label_that_cannot_match() {
+    let lan = DualStackLan::new();
+    let laptop = Sandbox::open(&lan.laptop.path()).unwrap();
+    let mut node = start_older(&lan);
+    node.start_container(
+        "--net lan --ip 192.168.1.5 --stop-timeout 0 -l routing.key=orders.* -l dbPass=hunter2",
+        "audit",
+    );
+    until!(node.ok("endpoint ls --format json").contains("dbPass"));
+    apply(&node, &OTHER_POLICY.replace("matchNames: [other]", "matchLabels: {routing.key: orders.created.eu}"));
+
+    upgrade(&mut node);
+    until!(tcp(&laptop, "192.168.1.5:22".parse().unwrap(), &container(&node, "audit"), 22).is_some());
+    until!(!node.ok("endpoint ls --format json").contains("hunter2"));
+}
+
 fn router_address(node: &DockerHost<'_>, name: &str) -> IpAddr {
     let listing = || node.inside(name, "ip -6 -o address");
     wait_for("a SLAAC address", || dual_stack::addresses(&listing()).first().copied())

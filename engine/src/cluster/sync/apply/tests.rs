@@ -56,6 +56,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         fixed: false,
         static_mac: false,
         given_web_port: None,
+        secret_labels: Default::default(),
         moved_from: None,
         fingerprint: 0,
         exposed: None,
