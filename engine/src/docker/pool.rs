@@ -364,7 +364,18 @@ fn claim_any(registry: &mut Registry, holder: &Name, id: &PoolId, gateway: bool)
     {
         return Ok(claimed);
     }
-    registry.addresses.allocator.claim_dynamic_in(holder, &id.subnet)
+
+    // Another host's network with this pool has already taken its gateway from the range, and may have used it up.
+    let shared = if gateway { pool_owners::gateway_of_pool(registry, id) } else { None };
+    if let Some(shared) = shared
+        && id.range.is_some_and(|range| range.contains(&shared))
+    {
+        return pending_pools::claim_static(registry, holder, id, shared);
+    }
+    match (registry.addresses.allocator.claim_dynamic_in(holder, &id.subnet), shared) {
+        (Err(_), Some(shared)) => pending_pools::claim_static(registry, holder, id, shared),
+        (claimed, _) => claimed,
+    }
 }
 
 /// Returns whether the host has an IPv6 default route through a link-local address.

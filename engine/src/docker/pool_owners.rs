@@ -3,6 +3,8 @@
 //! Docker's address requests name only the pool, so the networks of one Docker must have different pools. Those of two
 //! hosts need not: each host can have a LAN network of its own on the same subnet, and its Docker then means that one.
 
+use std::net::IpAddr;
+
 use model::{ErrorCode, Network, Runtime};
 
 use crate::Error;
@@ -55,6 +57,12 @@ pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
         owners.retain(|network| !is_elsewhere(cx, &registry, network));
     }
     owners.into_iter().min_by_key(|network| !is_used_by_docker(cx, &registry, network)).cloned()
+}
+
+/// Returns the gateway of a network that has the pool.
+pub(super) fn gateway_of_pool(registry: &Registry, id: &PoolId) -> Option<IpAddr> {
+    let owner = registry.ready_networks().find(|network| has_pool(network, id))?;
+    owner.subnet_of(id.subnet.addr())?.gateway
 }
 
 /// Returns whether any network has one of the pools that the user specified.

@@ -110,6 +110,30 @@ fn omitted_gateway_comes_only_from_a_network_that_is_joined() {
 }
 
 #[test]
+fn omitted_gateway_of_a_range_is_the_same_on_every_host() {
+    let create = macvlan(&["10.9.0.0/24,10.9.0.128/25"], &[]);
+    let cluster = cluster_with(&create);
+    create.run(&cluster.hosts[1], "pihole").unwrap();
+    for name in ["hass", "pihole"] {
+        assert_eq!(gateway(&cluster.hosts[1].engine().network(name).unwrap()), "10.9.0.128");
+    }
+}
+
+#[test]
+fn namesake_joins_a_network_whose_range_is_full() {
+    let create = macvlan(&["10.9.0.0/24,10.9.0.128/32"], &[]);
+    for existing in [create.clone(), create.clone().with_gateway("10.9.0.254")] {
+        let cluster = cluster_with(&existing);
+        let _ = cluster.hosts[0].attach("hass", "first");
+        let host = &cluster.hosts[1];
+        // This makes the host load the network's addresses.
+        assert_eq!(host.attach("hass", "second").unwrap_err().code(), ErrorCode::PoolExhausted);
+        create.run(host, "hass").unwrap();
+        assert_eq!(stored_names(&cluster), ["hass"]);
+    }
+}
+
+#[test]
 fn namesake_with_other_settings_starts_no_container() {
     let cluster = cluster_with(&lan());
     let host = &cluster.hosts[1];
