@@ -249,6 +249,10 @@ pub(crate) fn identify(
         ),
         None => {}
     }
+    // Podman passes the aliases of a hook's service before the labels reveal that it is a hook.
+    if named.options.labels.compose().is_hook() {
+        named.aliases.retain(|alias| Some(alias) == named.container.name.as_ref());
+    }
     named.given_web_port = managers.dns.given_web_port(&cx.registry.lock(), &named);
     named.sysctls = link_sysctls::with_container(named.sysctls, &named.container);
     if named == current {

@@ -41,6 +41,7 @@ mod failover;
 mod faults;
 mod flapping_store;
 mod handoff;
+mod hooks;
 mod hostile_store;
 mod identity;
 mod invalid_records;
