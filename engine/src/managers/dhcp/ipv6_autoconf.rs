@@ -326,16 +326,14 @@ mod tests {
 
     /// Waits for a DHCPv6 lease, then returns the endpoint's SLAAC and DHCPv6 addresses.
     fn advertised(host: &TestHost, endpoint: &Endpoint) -> Vec<String> {
-        until("the endpoint has a DHCPv6 lease", || {
+        let view = testkit::wait_for("the endpoint has a DHCPv6 lease and its address", || {
             host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
-            endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap().lease6.is_some()
+            let view = endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap();
+            // The engine's own thread may have set the lease, and not yet have read the interface again.
+            let has_address = testkit::seen(&view.advertised).iter().any(|address| address.prefix_len() == 128);
+            (view.lease6.is_some() && has_address).then_some(view)
         });
-        endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id)
-            .unwrap()
-            .advertised
-            .iter()
-            .map(ToString::to_string)
-            .collect()
+        view.advertised.iter().map(ToString::to_string).collect()
     }
 
     #[test]
