@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Endpoint, ErrorCode, Runtime};
-use plan::{LinkInfo, LinkTag};
+use plan::{LinkInfo, LinkTag, ObservedKind};
 use policy::{Identity, Policy};
 
 use crate::Error;
@@ -27,7 +27,7 @@ pub(super) fn require<'a>(cx: &Context, policies: impl IntoIterator<Item = &'a P
         }
         let Some(links) = sandbox::observe_sandbox(cx, &endpoint)? else { continue };
 
-        for link in unmanaged_links(cx, &endpoint, &links).into_iter().filter(|link| is_bypass(&endpoint, link)) {
+        for link in unmanaged_links(cx, &endpoint, &links).into_iter().filter(|link| is_bypass(cx, &endpoint, link)) {
             open.entry(endpoint.display_name()).or_default().insert(printable_name(link));
             bypassed.extend(selecting.iter().map(|policy| policy.name.as_str()));
         }
@@ -67,7 +67,12 @@ fn local_identities(cx: &Context) -> Vec<(Endpoint, Identity)> {
 }
 
 /// Returns whether an unmanaged `link` connects the container to another network, which its user could leave.
-fn is_bypass(endpoint: &Endpoint, link: &LinkInfo) -> bool {
+fn is_bypass(cx: &Context, endpoint: &Endpoint, link: &LinkInfo) -> bool {
+    // A port of the container's own bridge leads to a nested container, unless its peer is on the host.
+    if link.kind == ObservedKind::Veth && link.master.is_some() && host_peer(cx, link).is_none() {
+        return false;
+    }
+
     // A tunnel or a bridge that the container has created itself sends through its other interfaces.
     let leaves_sandbox = link.lower_elsewhere || link.is_nic();
     // Every pod has a primary interface, to which the policies of its cluster apply.
@@ -120,11 +125,14 @@ pub(super) fn unmanaged_links<'a>(cx: &Context, endpoint: &Endpoint, links: &'a 
 
 /// Returns whether the peer of a sandbox's interface is a port of Docker's bridge.
 fn is_docker_egress(cx: &Context, link: &LinkInfo) -> bool {
-    let Some(peer) = link.lower else { return false };
-    let Ok(Some(port)) = cx.kernel.host_link_by_index(peer) else { return false };
-    port.lower == Some(link.index)
-        && port.master.is_some()
-        && sandbox::docker_bridge(cx).is_ok_and(|bridge| bridge == port.master)
+    let Some(port) = host_peer(cx, link) else { return false };
+    port.master.is_some() && sandbox::docker_bridge(cx).is_ok_and(|bridge| bridge == port.master)
+}
+
+/// Returns the other end of a sandbox's veth pair, if that is on the host.
+fn host_peer(cx: &Context, link: &LinkInfo) -> Option<LinkInfo> {
+    let port = cx.kernel.host_link_by_index(link.lower?).ok()??;
+    (port.lower == Some(link.index)).then_some(port)
 }
 
 /// Returns an interface's name without the control characters that a container could have put in it.

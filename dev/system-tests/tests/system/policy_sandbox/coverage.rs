@@ -92,6 +92,13 @@ fn another_host_reports_its_gaps_except_for_a_primary_interface_or_a_tunnel() {
     add_veth("eth0");
     let tunnel = format!("--net={} ip link add tunnel up type vxlan id 7 dstport 4790", pod.path().display());
     underlay.hosts[1].run("nsenter", tunnel.split(' ')).unwrap();
+    // A container that runs containers of its own has a bridge for them.
+    let nested = Sandbox::new().unwrap();
+    let script = format!(
+        "ip link add docker0 up type bridge; ip link add inner up master docker0 type veth peer name eth0 netns {}",
+        nested.path().display()
+    );
+    underlay.hosts[1].run("nsenter", [&format!("--net={}", pod.path().display()), "sh", "-ec", &script]).unwrap();
     assert_in_force(&close(&cluster.daemons[0], "pod", "", ""));
 
     add_veth("eth2");
