@@ -151,6 +151,19 @@ fn store_that_is_older_than_its_snapshot_is_recovered_once() {
 }
 
 #[test]
+fn backup_without_a_journal_is_not_damaged_by_the_journal_that_it_finds() {
+    let [parent, backup] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let path = store_with_snapshots(parent.path());
+    let saved = backup.path().join("store.redb");
+    save(&saved, Txn::new().put("restored", ""));
+
+    fs::copy(&saved, &path).unwrap();
+    fs::copy(directory(&saved).join(LATEST), directory(&path).join(LATEST)).unwrap();
+    assert_eq!(keys(&open_or_recover(&path).unwrap()), ["restored"]);
+    assert_eq!(damaged_files(&path).len(), 0);
+}
+
+#[test]
 fn store_that_went_back_is_reported_but_not_replaced_by_something_older() {
     let parent = tempfile::tempdir().unwrap();
     let path = store_that_went_back(parent.path());
