@@ -36,7 +36,8 @@ pub(crate) fn is_created_without_dns(name: &str) -> bool {
 
 fn creates_without_dns(command_line: &[u8], name: &str) -> bool {
     let has_word = |word: &str| command_line.split(|byte| *byte == 0).any(|found| found == word.as_bytes());
-    let has_flag = has_word("--disable-dns") || has_word("--disable-dns=true");
+    // The flag's value has many spellings, but only a true one leads here.
+    let has_flag = command_line.split(|byte| *byte == 0).any(|word| word.starts_with(b"--disable-dns"));
     has_command(command_line, ["network", "create"]) && has_flag && has_word(name)
 }
 
@@ -73,6 +74,7 @@ mod tests {
     #[test]
     fn only_podmans_own_command_for_the_same_network_explains_disabled_dns() {
         assert!(creates_without_dns(b"podman\0--remote\0network\0create\0--disable-dns\0lan\0", "lan"));
+        assert!(creates_without_dns(b"podman\0--remote\0network\0create\0--disable-dns=True\0lan\0", "lan"));
         assert!(!creates_without_dns(b"podman\0--remote\0network\0create\0--disable-dns\0lan\0", "guest"));
         assert!(!creates_without_dns(b"docker\0network\0create\0-o\0parent=eth1\0guest\0", "guest"));
     }
