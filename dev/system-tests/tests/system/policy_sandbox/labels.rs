@@ -32,8 +32,9 @@ fn check(kind: Runtime) {
         let impostor = start(bed, "impostor", "");
         until!(findings(bed).contains("its image has the same label"));
         assert!(!reaches(&impostor, INTERNET[0], ALLOWED));
-        let admits_db = "{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {containerSelector: \
-                         {matchLabels: {app: web}}, ingress: [{from: [{containerSelector: {matchLabels: {app: db}}}]}]}}";
+        let admits_db = "{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {name: web}, \
+                         spec: {containerSelector: {matchLabels: {app: web}}, \
+                         ingress: [{from: [{containerSelector: {matchLabels: {app: db}}}]}]}}";
         apply(bed, admits_db);
         assert!(bed.daemon.cli(["check"]).unwrap().stdout.contains("[policy_peer_unverified]"));
         bed.runtime.remove("impostor").unwrap();
