@@ -78,6 +78,7 @@ const USERS: &[(Need, &[&str])] = &[
             "differential::",
             "dns::docker::",
             "dns::podman::",
+            "dns::table::",
             "docker::",
             "docker_calls::recording::docker_",
             "docker_overlay::",

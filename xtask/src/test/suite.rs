@@ -26,7 +26,7 @@ const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random
 const LEDGER_SIMULATION: &str = "(package(trunkline-ledger) & test(/^addresses_are_unique_/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
 const LONG: &str = "(test(/^(bystander::extended::|explain::demo::every_|multicast::slow_|runtimes_crash::)/) \
-    | test(/^docs::(real_programs::|popular::|expose::recipes_)/))";
+    | test(/^(dns::table::extended::|docs::(real_programs::|popular::|expose::recipes_))/))";
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 const CONSUL_CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::consul_/))";

@@ -1,7 +1,7 @@
 //! Upstream DNS servers with scripted faults, and a minimal client.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
@@ -39,7 +39,8 @@ pub(crate) struct Upstream(Arc<State>);
 struct State {
     number: u8,
     behavior: Mutex<Behavior>,
-    queried: Mutex<Vec<String>>,
+    /// The name and the source address of each query.
+    queried: Mutex<Vec<(String, IpAddr)>>,
 }
 
 impl Upstream {
@@ -66,12 +67,17 @@ impl Upstream {
 
     /// Returns the number of queries for names that contain `part`.
     pub(super) fn queries(&self, part: &str) -> usize {
-        self.0.queried.lock().iter().filter(|name| name.contains(part)).count()
+        self.0.queried.lock().iter().filter(|(name, _)| name.contains(part)).count()
+    }
+
+    /// Returns the source address of the latest query for `name`.
+    pub(super) fn client(&self, name: &str) -> Option<IpAddr> {
+        self.0.queried.lock().iter().rfind(|(queried, _)| queried == name).map(|(_, from)| *from)
     }
 
     /// Returns the number of queries that arrived before the first one for `name`.
     pub(super) fn position(&self, name: &str) -> Option<usize> {
-        self.0.queried.lock().iter().position(|queried| queried == name)
+        self.0.queried.lock().iter().position(|(queried, _)| queried == name)
     }
 }
 
@@ -79,7 +85,7 @@ fn serve_udp(socket: Arc<UdpSocket>, state: &Weak<State>) -> Option<()> {
     let mut buffer = [0; 1500];
     loop {
         let (length, from) = socket.recv_from(&mut buffer).ok()?;
-        let Some((delay, response)) = state.upgrade()?.respond(&buffer[..length], false) else { continue };
+        let Some((delay, response)) = state.upgrade()?.respond(&buffer[..length], from.ip(), false) else { continue };
         let socket = Arc::clone(&socket);
         thread::spawn(move || {
             thread::sleep(delay);
@@ -94,7 +100,7 @@ fn serve_connection(mut stream: TcpStream, state: &State) -> Option<()> {
         stream.read_exact(&mut length).ok()?;
         let mut query = vec![0; u16::from_be_bytes(length).into()];
         stream.read_exact(&mut query).ok()?;
-        let (delay, response) = state.respond(&query, true)?;
+        let (delay, response) = state.respond(&query, stream.peer_addr().ok()?.ip(), true)?;
         thread::sleep(delay);
         stream.write_all(&[&(response.len() as u16).to_be_bytes(), &response[..]].concat()).ok()?;
     }
@@ -102,7 +108,7 @@ fn serve_connection(mut stream: TcpStream, state: &State) -> Option<()> {
 
 impl State {
     /// Returns the response to `query`, and how long to delay it.
-    fn respond(&self, query: &[u8], tcp: bool) -> Option<(Duration, Vec<u8>)> {
+    fn respond(&self, query: &[u8], from: IpAddr, tcp: bool) -> Option<(Duration, Vec<u8>)> {
         let mut labels = Vec::new();
         let mut at = 12;
         while let length @ 1.. = usize::from(query[at]) {
@@ -112,7 +118,9 @@ impl State {
         let name = labels.join(".");
         let kind = query[at + 2];
         // Do not record the background probes, which ask for the root.
-        self.queried.lock().extend(Some(name.clone()).filter(|name| !name.is_empty()));
+        if !name.is_empty() {
+            self.queried.lock().push((name.clone(), from));
+        }
         let exists = ZONE.contains(&name.as_str()) || name.ends_with(".wild.test");
         let (behavior, mut flags) = (*self.behavior.lock(), [0x81, if exists { 0x80 } else { 0x83 }]);
         match behavior {

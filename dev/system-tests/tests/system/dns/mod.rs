@@ -5,6 +5,7 @@ mod docker;
 pub(crate) mod fixture;
 mod podman;
 mod resolv_conf;
+mod table;
 mod upstreams;
 
 use testkit::{DnsServer, Host, Output, Process, TestDaemon, until};
