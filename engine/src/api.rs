@@ -498,6 +498,28 @@ impl Engine {
         runtime_names::describe_container(&self.cx, &self.managers, id, labels, net_admin, dns_servers)
     }
 
+    /// Records the endpoints that Podman's API is not about to describe, so that their DNS queries do not wait for it.
+    pub fn set_unanswered_containers(&self, ids: &std::collections::BTreeSet<model::EndpointId>) {
+        self.managers.dns.set_unanswered(&self.cx, ids);
+    }
+
+    /// Returns the Compose project of each of Podman's local endpoints, and whether the names in it are recorded.
+    pub fn podman_project_members(&self) -> Vec<(String, model::EndpointId, bool)> {
+        crate::managers::dns::DnsManager::podman_project_members(&self.cx)
+    }
+
+    /// Records the `names` in the project of an endpoint's container. Ignores unknown endpoints.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the endpoint's record cannot be written.
+    pub fn record_project_names(&self, id: &model::EndpointId, names: model::dns::ProjectNames) -> Result<(), Error> {
+        runtime_names::identify(&self.cx, &self.managers, id, None, |mut endpoint| {
+            endpoint.container.project_names = Some(names);
+            endpoint
+        })
+    }
+
     /// Marks a local container's endpoints as ready or not, and returns them. `reference` is the name or ID of the
     /// container, or the ID of one endpoint. Other hosts learn of the change within seconds, or after a store outage.
     ///

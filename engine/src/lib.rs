@@ -85,7 +85,7 @@ pub use managers::policy::handle::Policies;
 pub use managers::probe::duplicates::DuplicateMac;
 pub use managers::stats::Traffic;
 pub use managers::wireguard::handle::Encryption;
-pub use networks::podman::{podman_has_net_admin, runtime_instruction};
+pub use networks::podman::{podman_containers_modified, podman_has_net_admin, runtime_instruction};
 pub use nftables::store::StoreFirewall;
 pub use plan::nft::store::StoreAccess;
 pub use reconcile::restored::{STORE_COPY, history_keys, is_in_cluster_snapshot};

@@ -21,6 +21,7 @@
 
 mod docker;
 mod domain;
+mod edns;
 pub mod mdns;
 mod message;
 pub mod podman;
@@ -28,6 +29,7 @@ mod query;
 mod reverse;
 mod scope;
 mod table;
+pub mod upstream;
 mod wire;
 
 pub use docker::{DockerDirectory, Owner, Records};

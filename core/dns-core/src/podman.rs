@@ -63,13 +63,29 @@ pub fn asks_for_address_on(query: &Query, bridges: &[PodmanBridge]) -> bool {
     bridges.iter().any(|bridge| bridge.subnet.contains(&address))
 }
 
-/// Builds the query that asks aardvark-dns for the container that `query` could mean.
+/// Returns whether `query` may be for a short name, whose meaning depends on the project of `client`.
+pub fn is_short_name(query: &Query, table: &Table, client: Client<'_>) -> bool {
+    let Some(name) = query.name() else { return false };
+    !container_name(name).contains('.') || Scope::new(table, client).without_search_domain(name).is_some()
+}
+
+/// Builds the queries that ask aardvark-dns for the containers that `query` could mean. There is at least one.
 ///
-/// If no container can have such a name, it asks for a placeholder, because the response still shows which bridge the
-/// client is on.
-pub fn bridge_query(query: &Query) -> Option<Vec<u8>> {
+/// aardvark-dns knows no projects, and several of them can share a bridge. If the client's own project has the name,
+/// the queries therefore ask for the unique names of its containers.
+pub fn bridge_queries(query: &Query, table: &Table, client: Client<'_>) -> Option<Vec<Vec<u8>>> {
+    let name = query.name().map_or(NO_CONTAINER, container_name);
+    match Scope::new(table, client).members_called(name) {
+        [] => Some(vec![bridge_query(query, name)?]),
+        members => members.iter().map(|member| bridge_query(query, member)).collect(),
+    }
+}
+
+/// Builds the query for the container `name`. If no container can have that name, it asks for a placeholder, because
+/// the response still shows which bridge the client is on.
+fn bridge_query(query: &Query, name: &str) -> Option<Vec<u8>> {
     let in_domain = |name: &str| dns_name(&format!("{name}.{}", Resolver::PODMAN_DOMAIN));
-    let name = query.name().map(container_name).and_then(in_domain).or_else(|| in_domain(NO_CONTAINER))?;
+    let name = in_domain(name).or_else(|| in_domain(NO_CONTAINER))?;
     let kind = if query.question.query_type == RecordType::AAAA { RecordType::AAAA } else { RecordType::A };
 
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
@@ -79,16 +95,16 @@ pub fn bridge_query(query: &Query) -> Option<Vec<u8>> {
     message.to_vec().ok()
 }
 
-/// Builds the response to `query` from aardvark-dns's `response` to [`bridge_query`]. Returns `None` if the name is not
-/// that of a container on the bridges.
-pub fn bridge_answer(query: &Query, response: &[u8]) -> Option<Vec<u8>> {
-    if !matches!(outcome(response), Outcome::Answer | Outcome::NoData | Outcome::Truncated) {
+/// Builds the response to `query` from aardvark-dns's `responses` to [`bridge_queries`]. Returns `None` if the name is
+/// not that of a container on the bridges.
+pub fn bridge_answer(query: &Query, responses: &[Vec<u8>]) -> Option<Vec<u8>> {
+    if responses.iter().all(|response| matches!(outcome(response), Outcome::NxDomain | Outcome::Failure)) {
         return None;
     }
 
     let name = query.name()?;
     // aardvark-dns repeats an address if a container has the same name twice, as its name and as an alias.
-    let addresses = Vec::from_iter(BTreeSet::from_iter(answered_addresses(response)));
+    let addresses = Vec::from_iter(BTreeSet::from_iter(responses.iter().flat_map(|it| answered_addresses(it))));
     let found = match strip_domain(name, Resolver::SEARCH_DOMAIN) {
         // As for Trunkline's own names, the alias keeps a resolver from trying its next search domain.
         Some(short) => Lookup::Alias(short.to_owned(), addresses),
@@ -131,9 +147,9 @@ mod tests {
     /// Returns the response for the client if the bridge's only container is `db`, which has an IPv4 address.
     fn ask(name: &str, kind: RecordType) -> Option<Message> {
         let query = query(name, kind);
-        let asked = Query::parse(&bridge_query(&query)?, false).unwrap();
+        let asked = Query::parse(&bridge_queries(&query, &Table::default(), Client::External)?[0], false).unwrap();
         let addresses = (asked.name() == Some("db.dns.podman")).then(|| vec![IpAddr::from([10, 89, 0, 2])]);
-        let response = bridge_answer(&query, &address_response(&asked, addresses).unwrap())?;
+        let response = bridge_answer(&query, &[address_response(&asked, addresses).unwrap()])?;
         Some(Message::from_vec(&response).unwrap())
     }
 
@@ -151,7 +167,8 @@ mod tests {
     fn aardvark_dns_is_asked_even_if_no_container_can_have_the_name() {
         let longest = [&*"a".repeat(62); 4].join(".");
         for name in [longest.as_str(), "caf\u{e9}.example"] {
-            let asked = Query::parse(&bridge_query(&query(name, RecordType::A)).unwrap(), false).unwrap();
+            let queries = bridge_queries(&query(name, RecordType::A), &Table::default(), Client::External).unwrap();
+            let asked = Query::parse(&queries[0], false).unwrap();
             assert_eq!(asked.name(), Some("-.dns.podman"));
         }
     }

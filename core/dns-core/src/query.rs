@@ -4,6 +4,7 @@ use hickory_proto::op::{self, Edns, Header, Message, MessageType, Metadata, OpCo
 use hickory_proto::rr::{Name, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 
+use crate::edns;
 use crate::wire::Parts;
 
 /// Maximum size of a query in bytes. One with the longest name, a cookie and padding (RFC 8467) has less than 512.
@@ -75,9 +76,9 @@ impl Query {
         Ok(query)
     }
 
-    /// Returns the message as the client sent it.
-    pub fn bytes(&self) -> &[u8] {
-        &self.bytes
+    /// Returns the message to send to an upstream server.
+    pub fn for_upstream(&self) -> Vec<u8> {
+        edns::for_next_hop(&self.bytes).unwrap_or_else(|| self.bytes.clone())
     }
 
     /// Returns the queried name in lowercase, or `None` if it is not printable ASCII.
@@ -100,8 +101,9 @@ impl Query {
         self.response(ResponseCode::NoError).truncate().to_vec().ok()
     }
 
-    /// Returns an upstream server's `response` if the client can receive it, and a truncated response otherwise.
+    /// Prepares an upstream server's `response` for the client, which gets a truncated one if it cannot receive it.
     pub fn fit(&self, response: Vec<u8>) -> Option<Vec<u8>> {
+        let response = edns::for_next_hop(&response).unwrap_or(response);
         let limit = self.payload_size.unwrap_or(0).max(MAX_UDP_BYTES);
         if self.tcp || response.len() <= usize::from(limit) { Some(response) } else { self.retry_over_tcp() }
     }

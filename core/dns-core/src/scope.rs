@@ -104,6 +104,10 @@ impl<'a> Scope<'a> {
 
     /// Looks up `name`, which must be lowercase and have no trailing dot.
     pub(crate) fn find(&self, name: &str, domain: &Domain) -> Lookup {
+        if self.is_reserved(name) {
+            return Lookup::NxDomain;
+        }
+
         let short = name.strip_suffix(Resolver::SEARCH_DOMAIN).and_then(|short| short.strip_suffix('.'));
         let Some(short) = short else { return self.find_absolute(name, domain) };
 
@@ -113,6 +117,23 @@ impl<'a> Scope<'a> {
             Lookup::Addresses(addresses) => Lookup::Alias(short.to_owned(), addresses),
             _ => Lookup::NxDomain,
         }
+    }
+
+    /// Returns the containers that have the short `name` in the project of a Podman client, even if they are stopped.
+    pub(crate) fn members_called(&self, name: &str) -> &'a [String] {
+        let mut own = self.own.iter().filter_map(|endpoint| endpoint.local.as_ref());
+        own.find_map(|local| local.project_names.get(name)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether `name` means a member of the client's project that is not among the endpoints that it sees.
+    fn is_reserved(&self, name: &str) -> bool {
+        let short = self.without_search_domain(name).unwrap_or(name);
+        if self.members_called(short).is_empty() {
+            return false;
+        }
+        // Resolvers also try `db.home.arpa`. That can be a device, unless the router has it from another project.
+        let holders = self.holders(short);
+        !holders.has_own && (holders.has_foreign || short == name)
     }
 
     fn find_absolute(&self, name: &str, domain: &Domain) -> Lookup {
@@ -156,19 +177,25 @@ impl<'a> Scope<'a> {
         splits(name).find(|(_, network)| self.sees_network(network))
     }
 
-    /// Looks up `name` or, like Docker Swarm, `tasks.NAME`.
+    /// Looks up `name` or, like Docker Swarm, `tasks.NAME`, which has a service's replicas on all hosts.
     fn addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
-        let find = |name| self.endpoint_addresses(name, network, fully_qualified);
-        find(name).or_else(|| find(name.strip_prefix("tasks.")?))
+        let find = |name, all_hosts| self.endpoint_addresses(name, network, fully_qualified, all_hosts);
+        find(name, false).or_else(|| find(name.strip_prefix("tasks.")?, true))
     }
 
     /// Returns the addresses of the visible endpoints called `name`, optionally only on `network`. Restricted names,
     /// and names that end in a namespace, match only if the query was `fully_qualified`.
-    fn endpoint_addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
+    fn endpoint_addresses(
+        &self,
+        name: &str,
+        network: Option<&str>,
+        fully_qualified: bool,
+        all_hosts: bool,
+    ) -> Option<Lookup> {
         let mut all = self.endpoints_called(name, network, fully_qualified);
         all.retain(|endpoint| !endpoint.rootless || self.shares_namespace(endpoint));
         let in_own_namespace = all.iter().copied().filter(|endpoint| self.shares_namespace(endpoint));
-        if let Some(found) = collect_addresses(self.nearest(name, in_own_namespace.collect()).into_iter()) {
+        if let Some(found) = collect_addresses(self.nearest(name, in_own_namespace.collect(), all_hosts).into_iter()) {
             return Some(found);
         }
 
@@ -192,16 +219,21 @@ impl<'a> Scope<'a> {
     }
 
     /// Selects the `endpoints` that the client means by `name`: those in its own project, else those on its other
-    /// networks, else one service on a LAN, where unrelated projects meet.
-    fn nearest(&self, name: &str, mut endpoints: Vec<&'a DnsEndpoint>) -> Vec<&'a DnsEndpoint> {
+    /// networks, else one service on a LAN, where unrelated projects meet. With `all_hosts`, projects of one name on
+    /// different hosts of a LAN count as one.
+    fn nearest(&self, name: &str, mut endpoints: Vec<&'a DnsEndpoint>, all_hosts: bool) -> Vec<&'a DnsEndpoint> {
         endpoints.retain(|endpoint| !endpoint.addresses.is_empty());
-        let distance =
-            |endpoint: &DnsEndpoint| (!self.shares_project(endpoint), endpoint.mdns.is_some(), !self.is_own(endpoint));
+        let distance = |endpoint: &DnsEndpoint| {
+            (!self.shares_project(endpoint), endpoint.mdns.is_some(), !all_hosts && !self.is_own(endpoint))
+        };
         let least = endpoints.iter().map(|endpoint| distance(endpoint)).min();
         endpoints.retain(|endpoint| Some(distance(endpoint)) == least);
 
         if let Some(first) = endpoints.iter().filter_map(|endpoint| LanClaim::of(endpoint, name)).min() {
-            endpoints.retain(|endpoint| LanClaim::of(endpoint, name).is_some_and(|claim| claim.owner == first.owner));
+            let is_replica = |claim: LanClaim<'_>| {
+                claim.owner == first.owner || (all_hosts && claim.project.is_some() && claim.project == first.project)
+            };
+            endpoints.retain(|endpoint| LanClaim::of(endpoint, name).is_some_and(is_replica));
         }
         endpoints
     }
@@ -224,7 +256,12 @@ impl<'a> Scope<'a> {
         if endpoint.rootless {
             return self.shares_namespace(endpoint);
         }
-        endpoint.project.is_some() && self.own.iter().any(|own| own.project == endpoint.project)
+        if endpoint.project.is_some() {
+            return self.own.iter().any(|own| own.project == endpoint.project);
+        }
+        // Podman reveals the labels only after the start. The first alias is the container's name.
+        let name = endpoint.aliases.first().filter(|_| endpoint.local.is_some());
+        name.is_some_and(|name| self.members_called(&name.to_ascii_lowercase()).contains(name))
     }
 
     /// Returns `name` without a search domain of the client, if it has one.
@@ -308,6 +345,7 @@ struct LanClaim<'a> {
     lacks_local_name: bool,
     created: Timestamp,
     owner: &'a str,
+    project: Option<&'a str>,
 }
 
 impl<'a> LanClaim<'a> {
@@ -319,6 +357,7 @@ impl<'a> LanClaim<'a> {
             lacks_local_name: !mdns.held.contains(&wanted.label),
             created: mdns.created,
             owner: &wanted.owner,
+            project: endpoint.project.as_deref(),
         })
     }
 }

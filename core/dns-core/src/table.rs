@@ -60,6 +60,11 @@ impl Table {
         }
     }
 
+    /// Returns whether the endpoint `id` is present.
+    pub fn contains(&self, id: &EndpointId) -> bool {
+        self.endpoints.contains_key(id)
+    }
+
     /// Iterates over all endpoints.
     pub fn endpoints(&self) -> impl Iterator<Item = &DnsEndpoint> {
         self.endpoints.values()

@@ -38,6 +38,8 @@ pub(crate) struct Record<'a> {
     pub(crate) class: u16,
     pub(crate) ttl: u32,
     pub(crate) data: &'a [u8],
+    /// The size of the rest of the message.
+    pub(crate) bytes_after: usize,
 }
 
 impl<'a> Parts<'a> {
@@ -97,7 +99,7 @@ fn take_record<'a>(bytes: &mut &'a [u8]) -> Option<Record<'a>> {
     let ttl = u32::from_be_bytes(*take(bytes)?);
     let length = u16::from_be_bytes(*take(bytes)?);
     let data = bytes.split_off(..usize::from(length))?;
-    Some(Record { kind: kind.into(), class, ttl, data })
+    Some(Record { kind: kind.into(), class, ttl, data, bytes_after: bytes.len() })
 }
 
 /// Removes a name from the start of `bytes`. Returns it, and whether it ends with a pointer.

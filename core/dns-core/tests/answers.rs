@@ -519,3 +519,36 @@ fn short_name_leads_to_the_own_project_then_to_other_networks_and_then_to_one_se
         assert_eq!(format!("{:?}", dns_core::answered_addresses(&answer)), expected);
     }
 }
+
+#[test]
+fn tasks_name_has_the_healthy_replicas_on_all_hosts() {
+    let replica = |number: u8, host: &str, project: &str, name: &str| {
+        let mdns = model::mdns::MdnsEndpoint {
+            names: vec![model::mdns::MdnsName { label: name.into(), owner: format!("{host}/{project}") }],
+            mac: None,
+            link_local: None,
+            held: Vec::new(),
+            subnets: Vec::new(),
+            created: model::Timestamp(number.into()),
+        };
+        let plain = endpoint(number, name, "lan", &[&format!("10.0.0.{number}")]);
+        let local = plain.local.clone().filter(|_| host == "here");
+        DnsEndpoint { project: Some(project.into()), mdns: Some(mdns), local, ..plain }
+    };
+    let mut table = Table::default();
+    table.put(endpoint(1, "proxy", "lan", &["10.0.0.1"]));
+    table.put(replica(2, "here", "shop", "worker"));
+    table.put(DnsEndpoint { availability: Availability::NotReady, ..replica(3, "second", "shop", "web") });
+    table.put(replica(4, "here", "shop", "web"));
+    table.put(replica(5, "third", "shop", "web"));
+    table.put(replica(6, "here", "wiki", "web"));
+
+    let resolve =
+        |client, name| describe(reply(&table, &Domain::default(), &question(name, RecordType::A, None), client, false));
+    for client in [on_lan(1), on_lan(2)] {
+        for name in ["tasks.web", "tasks.web.lan", "tasks.web.lan.internal"] {
+            assert_eq!(resolve(client, name), "10.0.0.4 10.0.0.5", "{name} for {client:?}");
+        }
+    }
+    assert_eq!(resolve(on_lan(2), "web"), "10.0.0.4");
+}

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::dns::ProjectNames;
 use crate::{Name, NameKind};
 
 /// A container as its runtime describes it. Every frontend translates its protocol into this type.
@@ -43,6 +44,10 @@ pub struct Container {
     /// The DNS servers that the user has chosen with `--dns`. It is absent unless they have been read from Podman.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns_servers: Option<Vec<IpAddr>>,
+    /// The short names in the container's Compose project, each with the containers that have it, even if they are
+    /// stopped. It is absent unless they have been read from Podman.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project_names: Option<ProjectNames>,
 }
 
 impl Container {

@@ -169,9 +169,30 @@ pub struct LocalDnsEndpoint {
     pub podman_id: String,
     /// Whether the endpoint's container is rootless and also on one of Podman's own networks.
     pub has_rootless_bridge: bool,
-    /// The `--dns` servers of the endpoint's Podman container. If it has any, no other server gets its queries.
+    /// The `--dns` servers of the endpoint's Podman container.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub chosen: Vec<IpAddr>,
+    /// The names in the project of that container.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub project_names: ProjectNames,
+    /// What Podman has yet to reveal about that container.
+    pub awaited: Awaited,
+}
+
+/// The short names of a Compose project's containers on one host, in lowercase, each with the containers that have it.
+pub type ProjectNames = BTreeMap<String, Vec<String>>;
+
+/// What the daemon is still asking Podman about a container, from the least to the most.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Awaited {
+    /// Podman has answered, or is not going to.
+    #[default]
+    Nothing,
+    /// The names in its project.
+    ProjectNames,
+    /// Its `--dns` flags and its labels.
+    Flags,
 }
 
 /// A subnet of one of Podman's own bridges, on which aardvark-dns resolves the names of containers.
@@ -192,7 +213,7 @@ pub struct Redirect {
     pub names: bool,
     /// Whether it forwards public names. Docker does if the container has `--dns`, or the network is internal.
     pub forward: bool,
-    /// Whether it prefers the servers in the DHCP lease for them.
+    /// Whether the network uses DHCP. An older DNS server requires this field until an upgrade has restarted it.
     pub lease: bool,
     /// Whether it takes all queries, because Docker would forward them from the host, where no policy applies.
     #[serde(default)]
@@ -284,7 +305,7 @@ pub enum DnsUpdate {
     /// The Docker container with this ID was added, changed or removed.
     DockerContainer(String, Option<DockerContainer>),
     /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them. In a
-    /// container, it also has an unconnected TCP socket and a directory. Under Docker, that directory has its `sandbox`
+    /// container, it also has unconnected TCP sockets and a directory. Under Docker, that directory has its `sandbox`
     /// file. Under Podman, it has the configuration of aardvark-dns, and may be missing.
     Listener(DnsListener),
     /// A listener was removed, and its sockets must be closed.

@@ -1,4 +1,4 @@
-//! Reports the Podman containers that keep exiting, without asking Podman, whose API socket is off by default.
+//! Reports the Podman containers that keep exiting, without asking Podman, whose API may be unavailable.
 //!
 //! Podman attaches a container again for each restart, and the plugin says whether a restart policy has caused that.
 

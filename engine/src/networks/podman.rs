@@ -115,6 +115,13 @@ pub fn podman_has_net_admin(id: &Name) -> Option<bool> {
     Some(bounding.is_some_and(|capabilities| capabilities.iter().any(|name| name == "CAP_NET_ADMIN")))
 }
 
+/// Returns a time that changes whenever root's Podman creates, renames or removes a container.
+pub fn podman_containers_modified() -> Option<SystemTime> {
+    let directories = fs::read_dir(storage_root()).ok()?.flatten();
+    let of_containers = directories.filter(|entry| entry.file_name().to_string_lossy().ends_with("-containers"));
+    of_containers.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()
+}
+
 /// Returns the IPv6 sysctls that root's Podman container `id` has configured for its interface `link`, if it has run.
 pub(crate) fn link_sysctls(id: &Name, link: &LinkName) -> Option<Ipv6Sysctls> {
     let config = parse_config(&oci_config(id)?)?;

@@ -2,12 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use dns_core::Domain;
-
-/// The standard DNS port (RFC 1035 section 4.2).
-pub(crate) const PORT: u16 = 53;
+use dns_core::upstream::{PORT, Server};
 
 /// The flags of `trunkline dns`.
 #[derive(Debug, Clone, clap::Args)]
@@ -28,7 +25,8 @@ pub struct Flags {
         env = "TRUNKLINE_DNS_SERVER",
         hide_env_values = true,
         value_name = "[DOMAIN=]IP[:PORT]",
-        value_delimiter = ','
+        value_delimiter = ',',
+        value_parser = parse_server
     )]
     pub server: Vec<Server>,
     /// Directory for cached DNS records, which let the server start while the daemon is down
@@ -51,28 +49,15 @@ pub struct Flags {
     pub records_socket: PathBuf,
 }
 
-/// An upstream DNS server.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Server {
-    /// The domain to forward to this server, or `None` for a default server.
-    pub domain: Option<Domain>,
-    /// The server's IP address and port.
-    pub address: SocketAddr,
-}
+fn parse_server(text: &str) -> Result<Server, String> {
+    let (domain, address) = match text.split_once('=') {
+        Some((domain, address)) => (Some(domain.parse()?), address),
+        None => (None, text),
+    };
 
-impl FromStr for Server {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (domain, address) = match text.split_once('=') {
-            Some((domain, address)) => (Some(domain.parse()?), address),
-            None => (None, text),
-        };
-
-        let found = address.parse().or_else(|_| address.parse().map(|ip: IpAddr| SocketAddr::new(ip, PORT)));
-        let address = found.map_err(|_| format!("{address:?} is not a valid IP, IP:PORT or [IPV6]:PORT"))?;
-        Ok(Self { domain, address })
-    }
+    let found = address.parse().or_else(|_| address.parse().map(|ip: IpAddr| SocketAddr::new(ip, PORT)));
+    let address = found.map_err(|_| format!("{address:?} is not a valid IP, IP:PORT or [IPV6]:PORT"))?;
+    Ok(Server { domain, address })
 }
 
 #[cfg(test)]
@@ -86,12 +71,12 @@ mod tests {
             ("fd00::1", None, "[fd00::1]:53"),
             ("Corp.example=10.0.0.53:5353", Some("corp.example"), "10.0.0.53:5353"),
         ] {
-            let server: Server = text.parse().unwrap();
+            let server = parse_server(text).unwrap();
             assert_eq!(server.domain.as_ref().map(Domain::as_str), domain);
             assert_eq!(server.address, address.parse().unwrap());
         }
         for text in ["", "a", "=1.1.1.1", "corp="] {
-            assert!(text.parse::<Server>().is_err(), "{text:?}");
+            assert!(parse_server(text).is_err(), "{text:?}");
         }
     }
 }

@@ -8,16 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use dns_core::upstream::Chosen;
 use dns_core::{Client, Outcome, Overrides, Owner, Query, Records, Reply, address_response, outcome};
 use model::dns::{DOCKER_RESOLVER, DnsEndpoint, DnsListener, Redirect};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::exchange::Target;
-use crate::failover::Plan;
-use crate::health::Health;
+use crate::exchange;
 use crate::relay::Relay;
 use crate::service::{Response, Service};
-use crate::upstream::HostResolver;
+use crate::waiting::poll_until;
 
 /// How long Docker may take to say whether a name is its own.
 const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +33,8 @@ const LAN_LISTING_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a query waits for a container that is listed as stopped, but may have just started.
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The flags of a container whose queries this server forwards itself. Docker gets those of a container with `--dns`.
+const NO_FLAGS: Chosen = Chosen::Servers(Vec::new());
 
 /// What to do with a query unless the name is Docker's.
 enum Action {
@@ -47,8 +47,6 @@ enum Action {
 pub(crate) struct Container {
     listener: Arc<DnsListener>,
     relay: Arc<Relay>,
-    /// The state of the servers as seen from this container, which has its own routes and firewall.
-    health: Arc<Health>,
     /// Whether the latest ownership query for an unknown name got no response.
     is_docker_silent: AtomicBool,
     first_query: OnceLock<Instant>,
@@ -59,7 +57,6 @@ impl Container {
         Self {
             listener: Arc::clone(listener),
             relay: Arc::clone(relay),
-            health: Arc::default(),
             is_docker_silent: false.into(),
             first_query: OnceLock::new(),
         }
@@ -70,7 +67,7 @@ impl Container {
         self.first_query.get_or_init(Instant::now);
         match self.decide(service, query) {
             (Owner::NotDocker, _) if self.redirects(service, |redirect| redirect.all) => {
-                return service.respond(query, &self.listener, from.ip());
+                return service.respond(query, &self.listener, from.ip(), NO_FLAGS);
             }
             (Owner::NotDocker, Action::Answer(answer)) => return Response::Ready(Some(service.answer(answer))),
             (Owner::Directory(addresses), _) => return Response::Ready(answer(service, query, Some(addresses))),
@@ -100,12 +97,11 @@ impl Container {
 
     /// Responds to a query that may need Docker's resolver or an upstream server.
     async fn resolve(&self, service: &Arc<Service>, query: &Arc<Query>, from: SocketAddr) -> Option<Vec<u8>> {
-        let tcp = query.is_tcp();
         let action = match self.decide(service, query) {
             (Owner::Directory(addresses), _) => return answer(service, query, Some(addresses)),
             (Owner::Absent, _) => return answer(service, query, None),
             _ if self.redirects(service, |redirect| redirect.all) => {
-                return service.respond(query, &self.listener, from.ip()).wait().await;
+                return service.respond(query, &self.listener, from.ip(), NO_FLAGS).wait().await;
             }
             (Owner::Docker, _) | (_, Action::PassToDocker) => Action::PassToDocker,
             (Owner::Unknown, _) if self.docker_has_name(query).await => Action::PassToDocker,
@@ -115,19 +111,17 @@ impl Container {
         match action {
             Action::Answer(answer) => return Some(service.answer(answer)),
             Action::Forward(overrides) => {
-                let leased = self.leased_servers(service, tcp);
-                let health = if leased.is_empty() { &service.health } else { &self.health };
-                let plan = service.plan(query, &self.listener, from.ip(), leased);
+                let plan = service.plan(query, &self.listener, from.ip(), NO_FLAGS);
                 // There is no server if the container is itself the host's resolver.
                 if !plan.is_empty() {
-                    return service.forward(&plan, health, query, overrides).await;
+                    return service.forward(plan, query, overrides).wait().await;
                 }
             }
             Action::PassToDocker => {}
         }
 
-        let plan = Plan::new(vec![self.target(DOCKER_RESOLVER, tcp)], 1, &HostResolver::default());
-        service.forward(&plan, &self.health, query, Overrides::default()).await
+        let plan = service.plan(query, &self.listener, from.ip(), Chosen::Runtime(DOCKER_RESOLVER.ip()));
+        service.forward(plan, query, Overrides::default()).wait().await
     }
 
     fn decide(&self, service: &Service, query: &Query) -> (Owner, Action) {
@@ -188,32 +182,13 @@ impl Container {
         Some((dns_core::reply(&table, &service.domain, query, client), records))
     }
 
-    /// Returns the servers in the container's leases, which the host may be unable to reach.
-    fn leased_servers(&self, service: &Service, tcp: bool) -> Vec<Target> {
-        let Some(id) = &self.listener.namespace else { return Vec::new() };
-        let table = service.table();
-        let own: Vec<&DnsEndpoint> = table.inside(id).collect();
-        // A policy may have arrived while the query waited.
-        if own.iter().any(|endpoint| endpoint.upstreams().is_some()) {
-            return Vec::new();
-        }
-
-        let leases = own.iter().filter_map(|endpoint| endpoint.local.as_ref()).filter(|local| local.redirect.lease);
-        let servers = leases.flat_map(|local| &local.lease.servers);
-        // If the container is one of the servers, they could forward to each other forever.
-        if servers.clone().any(|server| own.iter().any(|endpoint| endpoint.addresses.contains(server))) {
-            return Vec::new();
-        }
-        servers.map(|ip| self.target(SocketAddr::new(*ip, DOCKER_RESOLVER.port()), tcp)).collect()
-    }
-
     async fn docker_has_name(&self, query: &Query) -> bool {
-        let docker = self.target(DOCKER_RESOLVER, false);
         let is_silent = self.is_docker_silent.load(Ordering::Relaxed);
         let max_wait = if is_silent { SILENT_OWNERSHIP_TIMEOUT } else { OWNERSHIP_TIMEOUT };
 
         for query in dns_core::ownership_queries(query) {
-            let response = timeout(max_wait, docker.query(&query)).await.ok().and_then(Result::ok);
+            let response = exchange::query_relay(&self.relay, DOCKER_RESOLVER, &query);
+            let response = timeout(max_wait, response).await.ok().and_then(Result::ok);
             match response.as_deref().map(outcome) {
                 Some(Outcome::Truncated) => return true,
                 Some(Outcome::Answer) if response.as_deref().is_some_and(dns_core::is_dockers_own) => return true,
@@ -227,20 +202,8 @@ impl Container {
         }
         false
     }
-
-    fn target(&self, address: SocketAddr, tcp: bool) -> Target {
-        Target { address, tcp, relay: Some(Arc::clone(&self.relay)) }
-    }
 }
 
 fn answer(service: &Service, query: &Query, addresses: Option<Vec<IpAddr>>) -> Option<Vec<u8>> {
     Some(service.answer(address_response(query, addresses)?))
-}
-
-/// Waits for `condition`. The interval grows, so that many waiting queries do not keep the server busy.
-async fn poll_until(deadline: Instant, condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while Instant::now() < deadline && !condition() {
-        sleep(MIN_POLL_INTERVAL.max(started.elapsed() / 4)).await;
-    }
 }

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dns_core::upstream::Path;
 use dns_core::{Outcome, is_response_to, outcome};
 use rustix::net::{RecvFlags, connect_unspec, recv};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -32,7 +33,8 @@ pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     /// Whether to prefer TCP.
     pub(crate) tcp: bool,
-    /// A second path, for a server in a local container. The relay in a client's container is the first path.
+    pub(crate) path: Path,
+    /// The relay in the client's container. From the host, it is a second way to a server in a local container.
     pub(crate) relay: Option<Arc<Relay>>,
 }
 
@@ -58,12 +60,13 @@ impl Target {
     }
 
     async fn over_tcp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
-        let Some(shared) = self.relay.as_ref().and_then(|relay| relay.tcp.as_ref()) else {
+        if self.path == Path::Host {
             let stream = TcpStream::connect(self.address).await?;
             return query_tcp(stream, query).await;
-        };
+        }
 
-        let socket = shared.lock().await;
+        let shared = self.relay.as_ref().and_then(|relay| relay.tcp(self.address));
+        let socket = shared.ok_or(ErrorKind::Unsupported)?.lock().await;
         // This ends the previous connection, and lets the socket make another (connect(2)).
         connect_unspec(&*socket)?;
         let duplicate = socket.try_clone()?;
@@ -74,9 +77,8 @@ impl Target {
     async fn over_udp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
         let direct = query_udp(self.address, query);
         match &self.relay {
-            Some(relay) if relay.tcp.is_some() => match query_relay(relay, self.address, query).await {
-                // A policy that allows the internet also allows public names, even if it closes the server's LAN.
-                Err(error) if error.kind() == ErrorKind::PermissionDenied && !self.address.ip().is_loopback() => {
+            Some(relay) if self.path != Path::Host => match query_relay(relay, self.address, query).await {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied && self.path == Path::ContainerOrHost => {
                     direct.await
                 }
                 result => result,

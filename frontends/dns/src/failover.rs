@@ -5,7 +5,6 @@
 //! held back while an earlier server can still answer, because only that server may know a private name.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +14,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::exchange::Target;
 use crate::health::Health;
-use crate::relay::Relay;
+use crate::host::HostResolver;
 use crate::stats::Stats;
-use crate::upstream::HostResolver;
 
 /// Time that a server gets to respond while it is considered down. It is still asked, so it recovers immediately.
 const DOWN_SERVER_DELAY: Duration = Duration::from_millis(100);
@@ -28,7 +26,8 @@ const CLIENT_MARGIN: Duration = Duration::from_millis(400);
 /// The servers to ask for one query, and how long to wait for them.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    targets: Vec<Target>,
+    /// The servers, each with the state of the servers on its path. A container has its own routes and firewall.
+    targets: Vec<(Target, Arc<Health>)>,
     /// The number of leading targets whose negative responses count. The others can only supply an answer.
     trusted: usize,
     /// The resolver's timeout for one attempt.
@@ -38,18 +37,10 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(targets: Vec<Target>, trusted: usize, host: &HostResolver) -> Self {
+    pub(crate) fn new(targets: Vec<(Target, Arc<Health>)>, trusted: usize, host: &HostResolver) -> Self {
         // Give up shortly before the client does, so that it gets an error instead of a timeout.
         let max_wait = host.timeout.max(host.timeout * host.attempts * 4 / 5);
         Self { targets, trusted, timeout: host.timeout, max_wait }
-    }
-
-    /// Makes the queries take the path through `relay`, except those for the `direct` servers.
-    pub(crate) fn through(mut self, relay: &Arc<Relay>, direct: &[SocketAddr]) -> Self {
-        for target in self.targets.iter_mut().filter(|target| !direct.contains(&target.address)) {
-            target.relay = Some(Arc::clone(relay));
-        }
-        self
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -69,7 +60,6 @@ enum Step {
 /// The state of one forwarded query.
 struct Failover<'a> {
     plan: &'a Plan,
-    health: &'a Arc<Health>,
     query: Arc<[u8]>,
     /// The open queries. Each returns the index of its target, and the response if there was one.
     queries: JoinSet<(usize, Option<Vec<u8>>)>,
@@ -88,10 +78,9 @@ struct Failover<'a> {
 }
 
 /// Forwards `query`. Returns `None` if no server responds.
-pub(crate) async fn forward(plan: &Plan, health: &Arc<Health>, stats: &Stats, query: Arc<[u8]>) -> Option<Vec<u8>> {
+pub(crate) async fn forward(plan: &Plan, stats: &Stats, query: Arc<[u8]>) -> Option<Vec<u8>> {
     let mut failover = Failover {
         plan,
-        health,
         query,
         queries: JoinSet::new(),
         asked: 0,
@@ -154,12 +143,13 @@ impl Failover<'_> {
         if let Some(previous) = index.checked_sub(1)
             && self.outranks_until.contains_key(&previous)
         {
-            self.health.probe(&plan.targets[previous], plan.timeout);
+            let (target, health) = &plan.targets[previous];
+            health.probe(target, plan.timeout);
         }
 
-        let target = plan.targets[index].clone();
+        let (target, health) = plan.targets[index].clone();
         // These delays let a third server answer within one timeout.
-        let (delay, outranks_for) = if self.health.is_down(target.address) {
+        let (delay, outranks_for) = if health.is_down(target.address) {
             (DOWN_SERVER_DELAY, DOWN_SERVER_DELAY)
         } else if index == 0 {
             (plan.timeout / 2, plan.timeout.saturating_sub(CLIENT_MARGIN))
@@ -188,14 +178,14 @@ impl Failover<'_> {
             self.next_at = Instant::now();
         }
 
-        let target = &self.plan.targets[index];
+        let (target, health) = &self.plan.targets[index];
         let Some(response) = response else {
             self.failures += 1;
-            self.health.probe(target, self.plan.timeout);
+            health.probe(target, self.plan.timeout);
             return None;
         };
 
-        self.health.record_response(target.address);
+        health.record_response(target.address);
         match outcome(&response) {
             Outcome::Answer | Outcome::Truncated => return Some(response),
             Outcome::Failure => {

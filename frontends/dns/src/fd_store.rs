@@ -15,8 +15,8 @@ use sd_notify::NotifyState;
 pub(crate) struct Descriptors {
     pub(crate) udp: UdpSocket,
     pub(crate) tcp: TcpListener,
-    /// In a container, the socket for outgoing TCP connections and the directory that the runtime's files are in.
-    pub(crate) sandbox: Option<(OwnedFd, Option<OwnedFd>)>,
+    /// In a container, the sockets for outgoing TCP connections and the directory that the runtime's files are in.
+    pub(crate) sandbox: Option<(Vec<OwnedFd>, Option<OwnedFd>)>,
 }
 
 impl Descriptors {
@@ -25,22 +25,21 @@ impl Descriptors {
     pub(crate) fn sort(all: Vec<OwnedFd>) -> Option<Self> {
         let mut udp = None;
         let mut tcp = None;
-        let mut outgoing = None;
+        let mut outgoing = Vec::new();
         let mut directory = None;
 
         for descriptor in all {
-            let slot = match socket_type(&descriptor) {
-                Ok(SocketType::DGRAM) => &mut udp,
-                Ok(_) if socket_acceptconn(&descriptor) == Ok(true) => &mut tcp,
-                Ok(_) => &mut outgoing,
-                Err(_) => &mut directory,
-            };
-            *slot = Some(descriptor);
+            match socket_type(&descriptor) {
+                Ok(SocketType::DGRAM) => udp = Some(descriptor),
+                Ok(_) if socket_acceptconn(&descriptor) == Ok(true) => tcp = Some(descriptor),
+                Ok(_) => outgoing.push(descriptor),
+                Err(_) => directory = Some(descriptor),
+            }
         }
 
         let udp = udp.map(UdpSocket::from)?;
         let tcp = tcp.map(TcpListener::from)?;
-        Some(Self { udp, tcp, sandbox: outgoing.map(|outgoing| (outgoing, directory)) })
+        Some(Self { udp, tcp, sandbox: (!outgoing.is_empty()).then_some((outgoing, directory)) })
     }
 }
 
@@ -84,7 +83,7 @@ fn parse_name(name: &str) -> Option<DnsListener> {
 pub(crate) fn save(listener: &DnsListener, Descriptors { udp, tcp, sandbox }: &Descriptors) {
     let mut all = vec![udp.as_fd(), tcp.as_fd()];
     if let Some((outgoing, directory)) = sandbox {
-        all.push(outgoing.as_fd());
+        all.extend(outgoing.iter().map(AsFd::as_fd));
         all.extend(directory.as_ref().map(AsFd::as_fd));
     }
     save_descriptors(listener, &all);

@@ -16,6 +16,7 @@ mod exchange;
 mod failover;
 mod fd_store;
 mod health;
+mod host;
 mod listeners;
 mod mdns;
 mod monitor;
@@ -25,7 +26,7 @@ mod relay;
 mod sandbox;
 mod service;
 mod stats;
-mod upstream;
+mod waiting;
 
 use std::io;
 use std::os::fd::OwnedFd;

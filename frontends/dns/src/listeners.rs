@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::backlog::{Backlog, Blocklist};
 use crate::fd_store::{self, Descriptors};
+use crate::health::Health;
 use crate::quota::Permit;
 use crate::relay::Relay;
 use crate::sandbox::Sandbox;
@@ -42,8 +43,17 @@ const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Listeners {
     active: Mutex<BTreeMap<DnsListener, Active>>,
-    /// The Podman containers that have a listener, by their namespace. Their queries also arrive on other listeners.
-    podman: Mutex<BTreeMap<NamespaceId, Arc<podman::Container>>>,
+    /// The containers that have a listener, by their namespace. Their queries can also arrive on other listeners.
+    containers: Mutex<BTreeMap<NamespaceId, Inside>>,
+}
+
+/// What the server has in a container.
+#[derive(Clone)]
+pub(crate) struct Inside {
+    pub(crate) relay: Arc<Relay>,
+    /// The state of the servers as seen from this container.
+    pub(crate) health: Arc<Health>,
+    podman: Option<Arc<podman::Container>>,
 }
 
 #[derive(Debug)]
@@ -71,13 +81,10 @@ impl Server {
     }
 
     fn respond(&self, query: &Arc<Query>, from: SocketAddr) -> Response {
-        let response = match &self.docker {
-            Some(container) => container.respond(&self.service, query, from),
-            None => match podman::respond(&self.service, query, &self.listener, from.ip()) {
-                Some(response) => return response,
-                None => self.service.respond(query, &self.listener, from.ip()),
-            },
+        let Some(container) = &self.docker else {
+            return podman::respond(&self.service, query, &self.listener, from.ip());
         };
+        let response = container.respond(&self.service, query, from);
         mdns::lookup::extend(&self.service, query, &self.listener, from.ip(), response)
     }
 }
@@ -89,6 +96,16 @@ impl Listeners {
 
     pub(crate) fn list(&self) -> Vec<DnsListener> {
         self.active.lock().keys().cloned().collect()
+    }
+
+    /// Returns whether the listener of any network has `address`.
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
+        self.active.lock().keys().any(|listener| listener.network.is_some() && listener.address.ip() == address)
+    }
+
+    /// Returns what the server has in the container with `namespace`, if that has a listener.
+    pub(crate) fn inside(&self, namespace: &NamespaceId) -> Option<Inside> {
+        self.containers.lock().get(namespace).cloned()
     }
 
     /// Returns a relay that can reach `server`, an endpoint on `network`.
@@ -104,20 +121,16 @@ impl Listeners {
 
     /// Returns the Podman container in `namespace`, if it has a listener.
     pub(crate) fn podman_container(&self, namespace: &NamespaceId) -> Option<Arc<podman::Container>> {
-        self.podman.lock().get(namespace).cloned()
+        self.inside(namespace)?.podman
     }
 
     /// Stops a listener and removes its sockets from systemd's file descriptor store.
     pub(crate) fn close(&self, listener: &DnsListener) {
-        if let Some(Active { tasks, .. }) = self.active.lock().remove(listener) {
+        if let Some(Active { tasks, relay }) = self.active.lock().remove(listener) {
             for task in &tasks {
                 task.abort();
             }
-            if listener.is_in_podman()
-                && let Some(namespace) = &listener.namespace
-            {
-                self.podman.lock().remove(namespace);
-            }
+            self.containers.lock().retain(|_, inside| !Arc::ptr_eq(&inside.relay, &relay));
             fd_store::remove(listener);
         }
     }
@@ -138,17 +151,18 @@ pub(crate) fn open(
     let tcp = tokio::net::TcpListener::from_std(tcp)?;
 
     let (outgoing, directory) = sandbox.unzip();
-    let relay = Arc::new(Relay::new(Arc::clone(&udp), outgoing));
+    let relay = Arc::new(Relay::new(Arc::clone(&udp), outgoing.unwrap_or_default()));
     let listener = Arc::new(listener.clone());
     let sandbox = directory.map(|directory| Sandbox::new(&listener, directory, &udp));
     let mut server = Server { service: Arc::clone(service), listener: Arc::clone(&listener), docker: None };
     if let (Some(sandbox), Some(namespace)) = (&sandbox, &listener.namespace) {
+        let mut inside = Inside { relay: Arc::clone(&relay), health: Arc::default(), podman: None };
         if listener.is_in_podman() {
-            let container = Arc::new(podman::Container::new(sandbox, &relay));
-            service.listeners.podman.lock().insert(namespace.clone(), container);
+            inside.podman = Some(Arc::new(podman::Container::new(sandbox, &relay)));
         } else {
             server.docker = Some(Arc::new(docker::Container::new(&listener, &relay)));
         }
+        service.listeners.containers.lock().insert(namespace.clone(), inside);
     }
 
     // A task that closes the listener must find it.

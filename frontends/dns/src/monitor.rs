@@ -106,6 +106,8 @@ impl Monitor {
 
 #[cfg(test)]
 mod tests {
+    use dns_core::upstream::Path;
+
     use super::*;
 
     #[test]
@@ -114,7 +116,12 @@ mod tests {
         let health = Health::default();
         let [worked, never] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], 53)));
         let round = |configured: &[SocketAddr], responding: Option<SocketAddr>| {
-            let defaults = configured.iter().map(|address| Target { address: *address, tcp: false, relay: None });
+            let defaults = configured.iter().map(|address| Target {
+                address: *address,
+                tcp: false,
+                path: Path::Host,
+                relay: None,
+            });
             for target in monitor.select(&health, defaults.collect(), true) {
                 monitor.record(&health, target.address, responding == Some(target.address));
             }
@@ -132,7 +139,7 @@ mod tests {
         let monitor = Monitor::default();
         let health = std::sync::Arc::new(Health::default());
         let address = SocketAddr::from(([127, 0, 0, 1], 9));
-        let target = Target { address, tcp: false, relay: None };
+        let target = Target { address, tcp: false, path: Path::Host, relay: None };
         health.probe(&target, PROBE_TIMEOUT);
         monitor.select(&health, vec![target], true);
         monitor.record(&health, address, false);

@@ -1,4 +1,5 @@
-//! Serves a Podman container that may also be on one of Podman's own bridges, whose names only aardvark-dns knows.
+//! Serves a Podman container, which may also be on one of Podman's own bridges, whose names only aardvark-dns knows.
+//! The containers of CNI and `trunkline run` come here too, and are like one without flags or bridges.
 //!
 //! Podman lists aardvark-dns and this server in random order, and a resolver accepts the first NXDOMAIN. Both addresses
 //! must therefore give the same answers. nftables redirects the queries for aardvark-dns to a listener in the
@@ -8,20 +9,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dns_core::upstream::{Chosen, PORT};
 use dns_core::{Outcome, Overrides, Query, Reply, address_response, outcome, podman};
 use model::dns::{DnsListener, PodmanBridge};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::config::PORT;
-use crate::exchange::{self, Target};
-use crate::failover::Plan;
-use crate::health::Health;
-use crate::mdns;
 use crate::relay::Relay;
 use crate::sandbox::Sandbox;
 use crate::service::{self, Response, Service};
-use crate::upstream::HostResolver;
+use crate::{exchange, mdns, waiting};
 
 /// How long aardvark-dns may take to say whether a name is its own. By then, the client has repeated its query.
 const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,8 +31,6 @@ pub(crate) struct Container {
     pub(crate) sandbox: Arc<Sandbox>,
     /// The way to aardvark-dns, which recognizes a container by the source address of its queries.
     relay: Arc<Relay>,
-    /// The state of the servers as seen from this container, which has its own routes and firewall.
-    health: Arc<Health>,
     reserved: Mutex<podman::ReservedNames>,
     /// The latest result of [`Self::chosen_servers`].
     chosen: Mutex<Option<Vec<IpAddr>>>,
@@ -59,13 +54,47 @@ enum Ownership {
     NoBridge,
     /// aardvark-dns did not respond, or failed.
     Unknown,
-    /// aardvark-dns sent this response on this bridge.
-    Known(PodmanBridge, Vec<u8>),
+    /// aardvark-dns sent these responses on this bridge.
+    Known(PodmanBridge, Vec<Vec<u8>>),
 }
 
-/// Decides how to respond to a query, including a lookup with multicast DNS. Returns `None` unless the query comes from
-/// a container that may use aardvark-dns.
+/// Decides how to respond to a query, including a lookup with multicast DNS.
 pub(crate) fn respond(
+    service: &Arc<Service>,
+    query: &Arc<Query>,
+    listener: &Arc<DnsListener>,
+    from: IpAddr,
+) -> Response {
+    let Some(deadline) = waiting::deadline(service, query, listener, from) else {
+        return respond_now(service, query, listener, from);
+    };
+
+    let service = Arc::clone(service);
+    let query = Arc::clone(query);
+    let listener = Arc::clone(listener);
+    Response::Pending(Box::pin(async move {
+        waiting::poll_until(deadline, || waiting::deadline(&service, &query, &listener, from).is_none()).await;
+        respond(&service, &query, &listener, from).wait().await
+    }))
+}
+
+fn respond_now(service: &Arc<Service>, query: &Arc<Query>, listener: &Arc<DnsListener>, from: IpAddr) -> Response {
+    if let Some(response) = respond_with_bridges(service, query, listener, from) {
+        return response;
+    }
+    let response = service.respond(query, listener, from, flags(service, listener, from));
+    mdns::lookup::extend(service, query, listener, from, response)
+}
+
+/// Returns the client's `--dns` servers according to Podman's API.
+fn flags(service: &Service, listener: &DnsListener, from: IpAddr) -> Chosen {
+    let table = service.table();
+    let mut own = service::own_endpoints(&table, listener, from).into_iter().flat_map(|own| &own.local);
+    Chosen::Servers(own.find(|local| !local.chosen.is_empty()).map(|local| local.chosen.clone()).unwrap_or_default())
+}
+
+/// Returns `None` unless the query comes from a container that may use aardvark-dns.
+fn respond_with_bridges(
     service: &Arc<Service>,
     query: &Arc<Query>,
     listener: &Arc<DnsListener>,
@@ -99,41 +128,11 @@ pub(crate) fn respond(
     Some(Response::Pending(Box::pin(async move { container.resolve(&request).await })))
 }
 
-/// Selects the `--dns` servers of the Podman container that sent a query, if it has any, and returns their state.
-///
-/// They are asked from inside the container, because the host may have no route to them, and because a filter such as
-/// Pi-hole has rules for each client. The host's own servers are the exception, because the container may have no route
-/// to those, as to one on the host's VPN. A loopback address always means the container, and never the host.
-pub(crate) fn chosen_plan(
-    service: &Service,
-    query: &Query,
-    listener: &DnsListener,
-    from: IpAddr,
-) -> Option<(Plan, Arc<Health>)> {
-    let table = service.table();
-    let sender = service::sender(&table, listener, from)?;
-    let local = table.siblings(sender).flat_map(|own| &own.local).find(|local| !local.chosen.is_empty())?;
-    let mut chosen = local.chosen.clone();
-    let container = sender.sandbox.as_ref().and_then(|sandbox| service.listeners.podman_container(sandbox));
-    drop(table);
-
-    let Some(container) = container else {
-        chosen.retain(|server| !server.is_loopback());
-        return Some((service.plan_with(&chosen, query, listener, from), Arc::default()));
-    };
-
-    let mut direct = service.host_servers(query);
-    direct.retain(|server| !server.ip().is_loopback());
-    let plan = service.plan_with(&chosen, query, listener, from).through(&container.relay, &direct);
-    Some((plan, Arc::clone(&container.health)))
-}
-
 impl Container {
     pub(crate) fn new(sandbox: &Arc<Sandbox>, relay: &Arc<Relay>) -> Self {
         Self {
             sandbox: Arc::clone(sandbox),
             relay: Arc::clone(relay),
-            health: Arc::default(),
             reserved: Mutex::default(),
             chosen: Mutex::new(Some(Vec::new())),
         }
@@ -142,13 +141,17 @@ impl Container {
     /// Responds with a name on the container's bridges, or else with one of Trunkline's, or else with a public one.
     async fn resolve(&self, request: &Request) -> Option<Vec<u8>> {
         let Request { service, query, listener, from, .. } = request;
-        let bridge = match self.ask(&request.bridges, &podman::bridge_query(query)?).await {
+        let questions = {
+            let table = service.table();
+            podman::bridge_queries(query, &table, service::client(&table, listener, *from))?
+        };
+        let bridge = match self.ask(&request.bridges, &questions).await {
             Ownership::NoBridge => None,
             // Any name can be the alias of a container on the bridge, so every other response could be wrong. Without
             // one, the client asks again, as it would if it talked to aardvark-dns itself.
             Ownership::Unknown => return None,
-            Ownership::Known(bridge, response) => {
-                let answer = podman::bridge_answer(query, &response);
+            Ownership::Known(bridge, responses) => {
+                let answer = podman::bridge_answer(query, &responses);
                 if query.asks_for_addresses() {
                     self.reserved.lock().record(query, answer.is_some());
                 }
@@ -164,7 +167,7 @@ impl Container {
 
         let response = match bridge {
             Some(bridge) => self.respond_beyond(bridge, request).await,
-            None => service.respond(query, listener, *from),
+            None => service.respond(query, listener, *from, flags(service, listener, *from)),
         };
         mdns::lookup::extend(service, query, listener, *from, response).wait().await
     }
@@ -174,32 +177,35 @@ impl Container {
         self.reserved.lock().is_absent(query, &table, service::client(&table, listener, *from))
     }
 
-    /// Sends `question` to aardvark-dns, through the first of `bridges` that the container is on.
-    async fn ask(&self, bridges: &[PodmanBridge], question: &[u8]) -> Ownership {
-        for bridge in bridges {
+    /// Sends `questions` to aardvark-dns, through the first of `bridges` that the container is on.
+    async fn ask(&self, bridges: &[PodmanBridge], questions: &[Vec<u8>]) -> Ownership {
+        'bridges: for bridge in bridges {
             let server = SocketAddr::new(bridge.gateway, PORT);
-            match timeout(OWNERSHIP_TIMEOUT, exchange::query_relay(&self.relay, server, question)).await {
-                Ok(Ok(response)) if outcome(&response) != Outcome::Failure => {
-                    return Ownership::Known(*bridge, response);
+            let mut responses = Vec::new();
+            for question in questions {
+                match timeout(OWNERSHIP_TIMEOUT, exchange::query_relay(&self.relay, server, question)).await {
+                    Ok(Ok(response)) if outcome(&response) != Outcome::Failure => responses.push(response),
+                    // The container's table rejects the queries to the bridges that it is not on.
+                    Ok(Err(_)) => continue 'bridges,
+                    Ok(Ok(_)) | Err(_) => return Ownership::Unknown,
                 }
-                // The container's table rejects the queries to the bridges that it is not on.
-                Ok(Err(_)) => {}
-                Ok(Ok(_)) | Err(_) => return Ownership::Unknown,
             }
+            return Ownership::Known(*bridge, responses);
         }
         Ownership::NoBridge
     }
 
     /// Responds to a query for a name that no container on `bridge` has.
-    ///
-    /// If the user has chosen upstream servers for the container or its bridges, no other server gets the query.
     async fn respond_beyond(&self, bridge: PodmanBridge, request: &Request) -> Response {
         let Request { service, query, listener, from, .. } = request;
+        let forward =
+            |chosen, overrides| service.forward(service.plan(query, listener, *from, chosen), query, overrides);
+        let aardvark = Chosen::Runtime(bridge.gateway);
         let is_restricted = request.is_restricted();
         // aardvark-dns forwards nothing for an internal bridge, and knows nothing of network policies.
         let may_use_aardvark = !bridge.internal && !is_restricted;
         if podman::asks_for_address_on(query, &request.bridges) && (bridge.internal || !is_restricted) {
-            return self.forward(request, self.through_aardvark(bridge, query), Overrides::default());
+            return forward(aardvark, Overrides::default());
         }
 
         let overrides = match service.reply(query, listener, *from) {
@@ -210,20 +216,21 @@ impl Container {
             Reply::Answer(answer)
                 if may_use_aardvark && listener.sandbox.is_some() && outcome(&answer) == Outcome::Failure =>
             {
-                return self.forward(request, self.through_aardvark(bridge, query), Overrides::default());
+                return forward(aardvark, Overrides::default());
             }
             Reply::Answer(answer) => return Response::Ready(Some(service.answer(answer))),
             Reply::Drop => return Response::Ready(None),
         };
 
-        let plan = match self.chosen_servers(&request.podman_id).await {
-            Some(servers) if servers.is_empty() => return service.respond(query, listener, *from),
+        let chosen = match self.chosen_servers(&request.podman_id).await {
+            // On a bridge, Podman takes a loopback address for the host's.
+            Some(servers) if may_use_aardvark && servers.iter().any(IpAddr::is_loopback) => aardvark,
+            Some(servers) => Chosen::Servers(servers),
             // aardvark-dns respects the user's choice, even if this server could not find out what it is.
-            _ if may_use_aardvark => self.through_aardvark(bridge, query),
-            Some(servers) => service.plan_with(&servers, query, listener, *from),
-            None => return service.respond(query, listener, *from),
+            None if may_use_aardvark => aardvark,
+            None => flags(service, listener, *from),
         };
-        self.forward(request, plan, overrides)
+        forward(chosen, overrides)
     }
 
     /// Returns the upstream servers that the user has chosen, or `None` if that is unknown.
@@ -241,19 +248,6 @@ impl Container {
         let servers = kernel::aardvark::chosen_servers(directory, podman_id);
         self.chosen.lock().clone_from(&servers);
         servers
-    }
-
-    fn through_aardvark(&self, bridge: PodmanBridge, query: &Query) -> Plan {
-        let address = SocketAddr::new(bridge.gateway, PORT);
-        let target = Target { address, tcp: query.is_tcp(), relay: Some(Arc::clone(&self.relay)) };
-        Plan::new(vec![target], 1, &HostResolver::read())
-    }
-
-    fn forward(&self, request: &Request, plan: Plan, overrides: Overrides) -> Response {
-        let service = Arc::clone(&request.service);
-        let query = Arc::clone(&request.query);
-        let health = Arc::clone(&self.health);
-        Response::Pending(Box::pin(async move { service.forward(&plan, &health, &query, overrides).await }))
     }
 }
 

@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use dns_core::is_response_to;
 use parking_lot::Mutex;
+use rustix::net::AddressFamily;
+use rustix::net::sockopt::socket_domain;
 use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 
@@ -23,8 +25,8 @@ type Key = (SocketAddr, [u8; 2]);
 #[derive(Debug)]
 pub(crate) struct Relay {
     socket: Arc<UdpSocket>,
-    /// In a container, the one socket that all TCP connections take turns to use.
-    pub(crate) tcp: Option<tokio::sync::Mutex<OwnedFd>>,
+    /// In a container, one socket for each address family, which all TCP connections take turns to use.
+    tcp: Vec<(AddressFamily, tokio::sync::Mutex<OwnedFd>)>,
     pending: Mutex<HashMap<Key, Pending>>,
 }
 
@@ -45,8 +47,15 @@ impl Drop for Registration<'_> {
 }
 
 impl Relay {
-    pub(crate) fn new(socket: Arc<UdpSocket>, tcp: Option<OwnedFd>) -> Self {
-        Self { socket, tcp: tcp.map(Into::into), pending: Mutex::default() }
+    pub(crate) fn new(socket: Arc<UdpSocket>, tcp: Vec<OwnedFd>) -> Self {
+        let tcp = tcp.into_iter().filter_map(|socket| Some((socket_domain(&socket).ok()?, socket.into()))).collect();
+        Self { socket, tcp, pending: Mutex::default() }
+    }
+
+    /// Returns the socket for TCP connections to `server`.
+    pub(crate) fn tcp(&self, server: SocketAddr) -> Option<&tokio::sync::Mutex<OwnedFd>> {
+        let wanted = if server.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        self.tcp.iter().find(|(family, _)| *family == wanted).map(|(_, socket)| socket)
     }
 
     /// Sends `query` and waits for the response. Fails with `AlreadyExists` if the query's ID is in use.

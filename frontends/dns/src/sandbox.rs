@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
+use dns_core::upstream::PORT;
 use model::dns::{DOCKER_RESOLVER, DnsListener, HEARTBEAT_INTERVAL, PODMAN_NAMESPACES, REDIRECT_PORT};
 use rustix::fs::{AtFlags, statat};
 use rustix::io::Errno;
@@ -12,7 +13,6 @@ use rustix::net::{SendFlags, sendto};
 use tokio::net::UdpSocket;
 use tokio::time::sleep;
 
-use crate::config::PORT;
 use crate::service::Service;
 
 /// The network namespace of a container in which this server has a listener.

@@ -6,23 +6,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
+use dns_core::upstream::{self, Choice, Chosen, Inputs, Path, Server};
 use dns_core::{Client, DockerDirectory, Domain, Overrides, Query, Reply, Table};
 use model::dns::{DnsEndpoint, DnsListener};
 use model::traffic::dns::Report;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 
-use crate::config::{Flags, PORT};
+use crate::config::Flags;
 use crate::exchange::Target;
 use crate::failover::{self, Plan};
 use crate::health::Health;
+use crate::host::HostResolver;
 use crate::listeners::Listeners;
 use crate::mdns::{Mdns, Owners};
 use crate::monitor::Monitor;
-use crate::podman;
 use crate::quota::{Account, Quota};
 use crate::stats::Stats;
-use crate::upstream::{HostResolver, Upstream};
+use crate::waiting::FirstQueries;
 
 /// Maximum number of UDP queries that are being forwarded.
 const MAX_FORWARDED_QUERIES: usize = 4096;
@@ -57,12 +58,14 @@ pub(crate) struct Service {
     pub(crate) docker: RwLock<DockerDirectory>,
     /// Wakes the cache writer when the table changes.
     pub(crate) changed: Notify,
-    upstream: Upstream,
-    pub(crate) health: Arc<Health>,
+    configured: Vec<Server>,
+    /// The state of the upstream servers as seen from the host.
+    health: Arc<Health>,
     monitor: Monitor,
     pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
+    pub(crate) first_queries: FirstQueries,
     pub(crate) mdns: Mdns,
     pub(crate) stats: Stats,
 }
@@ -80,12 +83,13 @@ impl Service {
             table: RwLock::new(table),
             docker: RwLock::default(),
             changed: Notify::new(),
-            upstream: Upstream(flags.server.clone()),
+            configured: flags.server.clone(),
             health: Arc::default(),
             monitor: Monitor::default(),
             forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),
             connections: Quota::new(MAX_CONNECTIONS),
             listeners: Listeners::default(),
+            first_queries: FirstQueries::default(),
             mdns: Mdns::new(owners),
             stats: Stats::default(),
         }
@@ -112,26 +116,21 @@ impl Service {
         dns_core::reply(&table, &self.domain, query, client(&table, listener, from))
     }
 
-    /// Decides how to respond to a query received on `listener`.
-    pub(crate) fn respond(self: &Arc<Self>, query: &Arc<Query>, listener: &Arc<DnsListener>, from: IpAddr) -> Response {
+    /// Decides how to respond to a query received on `listener`, from a client whose `--dns` flags are `chosen`.
+    pub(crate) fn respond(
+        self: &Arc<Self>,
+        query: &Arc<Query>,
+        listener: &DnsListener,
+        from: IpAddr,
+        chosen: Chosen,
+    ) -> Response {
         match self.reply(query, listener, from) {
             Reply::Answer(response) => Response::Ready(Some(self.answer(response))),
             Reply::Drop => {
                 self.stats.count_local(None);
                 Response::Ready(None)
             }
-            Reply::Forward(overrides) => {
-                let service = Arc::clone(self);
-                let listener = Arc::clone(listener);
-                let query = Arc::clone(query);
-                Response::Pending(Box::pin(async move {
-                    let (plan, health) = match podman::chosen_plan(&service, &query, &listener, from) {
-                        Some(chosen) => chosen,
-                        None => (service.plan(&query, &listener, from, Vec::new()), Arc::clone(&service.health)),
-                    };
-                    service.forward(&plan, &health, &query, overrides).await
-                }))
-            }
+            Reply::Forward(overrides) => self.forward(self.plan(query, listener, from, chosen), query, overrides),
         }
     }
 
@@ -157,21 +156,19 @@ impl Service {
         }
     }
 
-    /// Forwards a query and returns the response for the client.
-    pub(crate) async fn forward(
-        &self,
-        plan: &Plan,
-        health: &Arc<Health>,
-        query: &Query,
-        overrides: Overrides,
-    ) -> Option<Vec<u8>> {
-        let start = Instant::now();
-        let response = failover::forward(plan, health, &self.stats, query.bytes().into()).await;
-        let response = overrides.apply(response).or_else(|| query.servfail());
-        let response = response.and_then(|full| query.fit(full));
+    /// Returns the response that forwards a query.
+    pub(crate) fn forward(self: &Arc<Self>, plan: Plan, query: &Arc<Query>, overrides: Overrides) -> Response {
+        let service = Arc::clone(self);
+        let query = Arc::clone(query);
+        Response::Pending(Box::pin(async move {
+            let start = Instant::now();
+            let response = failover::forward(&plan, &service.stats, query.for_upstream().into()).await;
+            let response = overrides.apply(response).or_else(|| query.servfail());
+            let response = response.and_then(|full| query.fit(full));
 
-        self.stats.count_forwarded(response.as_deref(), start.elapsed());
-        response
+            service.stats.count_forwarded(response.as_deref(), start.elapsed());
+            response
+        }))
     }
 
     /// Probes the upstream servers in the background. Never returns.
@@ -187,83 +184,66 @@ impl Service {
             return Vec::new();
         }
 
-        let [servers, _] = self.upstream.servers("", &host, &[]);
-        servers.into_iter().map(|address| self.target(&table, address, host.tcp)).collect()
+        let choice = self.choose("", &host, &[], Chosen::Servers(Vec::new()), false);
+        choice.servers.into_iter().map(|(address, _)| self.target_of_host(&table, address, host.tcp)).collect()
     }
 
-    /// Selects the servers for a client's query. The `preferred` ones precede the default servers.
-    pub(crate) fn plan(&self, query: &Query, listener: &DnsListener, from: IpAddr, preferred: Vec<Target>) -> Plan {
-        let name = query.name().unwrap_or_default();
+    /// Selects the servers for a query from a client whose `--dns` flags are `chosen`.
+    pub(crate) fn plan(&self, query: &Query, listener: &DnsListener, from: IpAddr, chosen: Chosen) -> Plan {
         let host = HostResolver::read();
         let table = self.table();
         let own = own_endpoints(&table, listener, from);
-        let leases: Vec<_> =
-            own.iter().filter_map(|endpoint| endpoint.local.as_ref()).map(|local| &local.lease).collect();
-        let [trusted, fallback] = self.upstream.servers(name, &host, &leases);
+        let namespace = match listener.sandbox {
+            Some(_) => listener.namespace.as_ref(),
+            None => own.first().and_then(|endpoint| endpoint.sandbox.as_ref()),
+        };
+        let inside = namespace.and_then(|namespace| self.listeners.inside(namespace));
+        let choice = self.choose(query.name().unwrap_or_default(), &host, &own, chosen, inside.is_some());
 
-        let mut targets: Vec<Target> = Vec::new();
-        for &address in trusted.iter().chain(&fallback) {
-            if may_query(&own, address.ip()) && targets.iter().all(|target| target.address != address) {
-                targets.push(self.target(&table, address, query.is_tcp() || host.tcp));
+        let tcp = query.is_tcp();
+        let targets = choice.servers.into_iter().map(|(address, path)| match &inside {
+            Some(inside) if path != Path::Host => {
+                (Target { address, tcp, path, relay: Some(Arc::clone(&inside.relay)) }, Arc::clone(&inside.health))
             }
-        }
-
-        let mut trusted_count = targets.iter().filter(|target| trusted.contains(&target.address)).count();
-        if !self.upstream.has_domain_of(name) {
-            trusted_count += preferred.len();
-            targets = [preferred, targets].concat();
-        }
-        Plan::new(targets, trusted_count, &host)
+            _ => (self.target_of_host(&table, address, tcp || host.tcp), Arc::clone(&self.health)),
+        });
+        Plan::new(targets.collect(), choice.trusted, &host)
     }
 
-    /// Selects only those `servers` to which a client's queries may be forwarded, because its user has chosen them.
-    pub(crate) fn plan_with(&self, servers: &[IpAddr], query: &Query, listener: &DnsListener, from: IpAddr) -> Plan {
-        let table = self.table();
-        let own = own_endpoints(&table, listener, from);
-        let allowed = servers.iter().filter(|server| may_query(&own, **server));
-        let targets = Vec::from_iter(allowed.map(|server| self.target(&table, (*server, PORT).into(), query.is_tcp())));
-        let trusted = targets.len();
-        Plan::new(targets, trusted, &HostResolver::read())
+    fn choose(
+        &self,
+        name: &str,
+        host: &HostResolver,
+        own: &[&DnsEndpoint],
+        chosen: Chosen,
+        has_socket: bool,
+    ) -> Choice {
+        let inputs = Inputs {
+            configured: &self.configured,
+            of_host: &host.servers,
+            is_own_address: &|address| self.listeners.has_address(address),
+            endpoints: own,
+            chosen,
+            has_socket,
+        };
+        upstream::choose(name, &inputs)
     }
 
-    /// Returns the upstream servers for `query` that do not depend on the client.
-    pub(crate) fn host_servers(&self, query: &Query) -> Vec<SocketAddr> {
-        self.upstream.servers(query.name().unwrap_or_default(), &HostResolver::read(), &[]).concat()
-    }
-
-    fn target(&self, table: &Table, address: SocketAddr, tcp: bool) -> Target {
+    fn target_of_host(&self, table: &Table, address: SocketAddr, tcp: bool) -> Target {
         let relay = table
             .with_address(address.ip())
             .filter(|endpoint| !endpoint.internal && endpoint.local.as_ref().is_some_and(|local| local.isolated))
             .find_map(|endpoint| self.listeners.relay(&endpoint.network, address.ip()));
-        Target { address, tcp, relay }
+        Target { address, tcp, path: Path::Host, relay }
     }
 }
 
 /// Returns the endpoints of the container that sends queries to `listener` from the address `from`.
-fn own_endpoints<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Vec<&'t DnsEndpoint> {
+pub(crate) fn own_endpoints<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Vec<&'t DnsEndpoint> {
     match sender(table, listener, from) {
         Some(sender) => table.siblings(sender).collect(),
         None => Vec::new(),
     }
-}
-
-/// Returns whether the queries of a container with the endpoints `own` may be forwarded to `server`.
-fn may_query(own: &[&DnsEndpoint], server: IpAddr) -> bool {
-    if own.is_empty() {
-        return true;
-    }
-    // A DNS server in a container may itself use this server, which must not start a loop.
-    if own.iter().any(|endpoint| endpoint.addresses.contains(&server)) {
-        return false;
-    }
-
-    own.iter().any(|endpoint| !endpoint.internal && allows_upstream(endpoint, server))
-}
-
-fn allows_upstream(endpoint: &DnsEndpoint, server: IpAddr) -> bool {
-    let Some(allowed) = endpoint.upstreams() else { return true };
-    allowed.iter().any(|subnet| subnet.contains(&server))
 }
 
 /// Identifies the client that sends queries to `listener` from the address `from`.

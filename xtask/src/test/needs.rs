@@ -42,6 +42,8 @@ pub(crate) enum Need {
     Compose,
     /// The Python program podman-compose.
     PodmanCompose,
+    /// BIND, and the resolvers of musl and c-ares.
+    Resolvers,
     Dhcpcd,
     NetworkManager,
     Iperf,
@@ -147,6 +149,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::SerfPackage, &["package::gossip_"]),
     (Need::Compose, &["bystander::", "docs::", "lifecycle::home::"]),
     (Need::PodmanCompose, &["docs::podman::"]),
+    (Need::Resolvers, &["dns::podman::resolvers::"]),
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
@@ -218,6 +221,7 @@ impl Need {
             Self::SerfPackage => rootfs::download("serf"),
             Self::Compose => conda::install_compose(),
             Self::PodmanCompose => rootfs::download("podman-compose"),
+            Self::Resolvers => ["bind9", "musl-dev", "python3-aiodns"].into_iter().try_for_each(rootfs::download),
             Self::Dhcpcd => rootfs::download("dhcpcd-base"),
             Self::NetworkManager => rootfs::download("network-manager"),
             Self::Iperf => services::unpack(&[services::IPERF]),

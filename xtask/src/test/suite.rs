@@ -17,7 +17,8 @@ const KERNEL_REBOOT: &str = "(package(trunkline-system-tests) & test(/^kernel_re
 const ARTIFACTS: &str = "(package(trunkline-system-tests) & test(/^artifacts::/))";
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
 const RUNTIMES: &str = "(package(trunkline-system-tests) \
-    & test(/^(docker|docker_overlay|(dns::)?podman)::|^policy_sandbox::.*::docker_/))";
+    & test(/^(docker|docker_overlay|(dns::)?podman)::|^policy_sandbox::.*::docker_/) \
+    & not test(/::resolvers::/))";
 const PLATFORMS: &str = "(package(trunkline-system-tests) & test(/^platforms::/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str =

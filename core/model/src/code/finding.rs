@@ -195,6 +195,10 @@ finding_codes! {
              rootless container needs a pod, not a bridge.",
             severity: Warning,
             caused_by: [PARENT, ATTACHMENT, DNS_SERVER, &[Self::DnsLookupFailed]];
+        PodmanApiUnavailable = "podman_api_unavailable",
+            "Podman's API has not described some containers, so their `--dns` flags and their labels are ignored.",
+            "Unmask and start `podman.socket`, or find out why Podman hangs.",
+            severity: Advice;
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
             "A server that resolves the containers' public names is not responding.",
             "Check that it is running and reachable from this host, or replace it.",

@@ -155,7 +155,7 @@ impl EndpointView {
     }
 
     /// Returns whether to advise labels for the container's URL. Podman reveals labels only through its API socket,
-    /// which is off by default, but which Compose needs too.
+    /// which can be masked, but which Compose needs too.
     pub fn takes_url_labels(&self) -> bool {
         self.runtime() == Some(Runtime::Docker) || self.labels.project().is_some()
     }

@@ -1,16 +1,13 @@
 //! The table that puts the DNS server in front of aardvark-dns, which resolves the names on Podman's own bridges.
 
-use std::net::IpAddr;
-
 use model::FindingCode;
 use model::dns::{HEARTBEAT_INTERVAL, PATH_PROBE_ID, PODMAN_LISTENER, PodmanBridge, REDIRECT_MARK, REDIRECT_PORT};
 
 use super::docker_dns::NAME;
 use super::{Table, Text};
 
-/// Builds the table of a container that may be on any of `bridges`, and whose queries are forwarded to the `chosen`
-/// servers. It has the same name as a Docker container's.
-pub fn container(bridges: &[PodmanBridge], chosen: &[IpAddr]) -> Table {
+/// Builds the table of a container that may be on any of `bridges`. It has the same name as a Docker container's.
+pub fn container(bridges: &[PodmanBridge]) -> Table {
     let mut parts = vec![Text::new(include_str!("podman_dns.nft"))];
     for bridge in bridges {
         let is_ipv4 = bridge.gateway.is_ipv4();
@@ -20,10 +17,6 @@ pub fn container(bridges: &[PodmanBridge], chosen: &[IpAddr]) -> Table {
             .with("gateway", bridge.gateway)
             .with("subnet", bridge.subnet);
         parts.push(part);
-    }
-    for server in chosen {
-        let family = if server.is_ipv4() { "ip" } else { "ip6" };
-        parts.push(Text::new(include_str!("podman_dns_chosen.nft")).with("family", family).with("server", *server));
     }
 
     let rules = Text::from_iter(parts)

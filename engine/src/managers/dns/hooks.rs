@@ -113,6 +113,10 @@ impl Manager for DnsManager {
         Ok(())
     }
 
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::from_iter(self.check_podman_api(cx)))
+    }
+
     fn check_network(&self, cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         Ok(self.check_redirects(cx, endpoints))
     }

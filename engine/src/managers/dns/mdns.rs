@@ -7,11 +7,11 @@ use ipnet::IpNet;
 use model::mdns::{self, MdnsEndpoint, MdnsName, MdnsStatus, SUFFIX};
 use model::view::Finding;
 use model::web::WebPort;
-use model::{Endpoint, EndpointId, FindingCode, Labels, Name, Network, NetworkId};
+use model::{Endpoint, EndpointId, FindingCode, Name, Network, NetworkId};
 
 use crate::context::Context;
 use crate::findings;
-use crate::managers::dns::{DnsManager, is_internal, names, podman};
+use crate::managers::dns::{DnsManager, is_internal, names};
 use crate::registry::{Registry, in_use, trust};
 
 /// The prefix length of the subnets in which SLAAC works (RFC 4291 section 2.5.1).
@@ -194,27 +194,9 @@ fn conflict(
         // one name, their containers' names are equal too. Losing such a name to another container is not worth a
         // finding if this one holds a hostname or an alias instead.
         Some(_) if (mdns::is_service(endpoint, label) || is_namesake) && holds_chosen_name(endpoint, status) => None,
-        Some(name) => {
-            let mut message = name_is_taken(endpoint, label, &format!("container {name}"));
-            if is_alias(endpoint, label) && holder.into_iter().chain([endpoint]).any(lacks_podman_labels) {
-                message +=
-                    ". If the two are replicas, run `systemctl enable --now podman.socket` on their hosts instead";
-            }
-            Some(message)
-        }
+        Some(name) => Some(name_is_taken(endpoint, label, &format!("container {name}"))),
         None => Some(name_is_taken(endpoint, label, &format!("the device at {address}"))),
     }
-}
-
-/// Returns whether `label` is a network alias of the endpoint, which replicas can share.
-fn is_alias(endpoint: &Endpoint, label: &str) -> bool {
-    mdns::chosen_aliases(endpoint).iter().any(|alias| mdns::label_of(alias.as_str()).as_deref() == Some(label))
-}
-
-/// Returns whether only `podman.socket` could tell if the container is in a project, and so may not share its aliases.
-fn lacks_podman_labels(endpoint: &Endpoint) -> bool {
-    let is_unknown = endpoint.options.labels.contains_key(Labels::UNKNOWN);
-    is_unknown && podman::is_podmans(endpoint) && !endpoint.container.rootless
 }
 
 /// Describes an endpoint that asks for the host's name, unless it is known by another.
@@ -272,33 +254,4 @@ fn holds_chosen_name(endpoint: &Endpoint, status: &MdnsStatus) -> bool {
 /// Returns whether an exposed endpoint holds the name in its URL. Its other names are only a convenience.
 fn has_exposed_name(endpoint: &Endpoint, status: &MdnsStatus) -> bool {
     endpoint.exposed.is_some() && endpoint.aliases.first().map(Name::as_str) == status.held.first().map(String::as_str)
-}
-
-#[cfg(test)]
-mod tests {
-    use model::{Container, Owner, Runtime};
-
-    use super::*;
-    use crate::testing::test_host::TestHost;
-
-    #[test]
-    fn hint_for_a_podman_replica_without_labels_names_the_socket() {
-        let host = TestHost::new();
-        let network = host.network("macvlan", "n", &[("parent", "eth0")]);
-        let holder = host.attach(&network, "holder").ips(&network)[0];
-        let mut replica = host.attach(&network, "site");
-        replica.owner = Some(Owner { runtime: Runtime::Podman, container: "c".into(), ifname: "eth0".into() });
-        replica.container.name = Container::field("site");
-        replica.aliases = ["site", "www"].into_iter().filter_map(Container::field).collect();
-        let status = MdnsStatus { endpoint: replica.id.clone(), held: Vec::new(), conflicts: Vec::new() };
-        let names_socket = |replica: &Endpoint, label| {
-            let message = conflict(&host.engine.cx.registry.lock(), replica, &status, label, holder).unwrap();
-            message.contains("podman.socket")
-        };
-
-        assert!(!names_socket(&replica, "www"));
-        replica.options.labels = Labels::default().with_unknown();
-        assert!(names_socket(&replica, "www"));
-        assert!(!names_socket(&replica, "site"), "containers never share their own name");
-    }
 }

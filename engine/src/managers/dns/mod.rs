@@ -7,6 +7,7 @@ mod hooks;
 pub(crate) mod mdns;
 pub(crate) mod names;
 pub(crate) mod podman;
+mod podman_api;
 mod presence;
 mod records;
 mod redirect;
@@ -74,6 +75,9 @@ pub(crate) struct DnsManager {
     mdns: Mutex<BTreeMap<EndpointId, MdnsStatus>>,
     /// The record of the names that `trunkline expose` has given out. No other lock is taken while this is held.
     given_names: Mutex<expose::Choices>,
+    /// The endpoints that Podman's API is not about to describe, or `None` if nothing asks it. No other lock is taken
+    /// while this is held.
+    unanswered: Mutex<Option<BTreeSet<EndpointId>>>,
     redirects: Mutex<redirect::Redirects>,
     /// Notified when a redirect is scheduled, and at shutdown.
     scheduled: Condvar,
@@ -109,6 +113,7 @@ impl DnsManager {
             directory: Mutex::default(),
             mdns: Mutex::default(),
             given_names: Mutex::default(),
+            unanswered: Mutex::default(),
             redirects: Mutex::default(),
             scheduled: Condvar::new(),
         }

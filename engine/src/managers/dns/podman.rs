@@ -1,5 +1,5 @@
-//! Finds the bridges on which a Podman container may use aardvark-dns, Podman's own DNS server, and the servers
-//! that its user has chosen.
+//! Finds the bridges on which a Podman container may use aardvark-dns, Podman's own DNS server, and decides
+//! whether the DNS server needs a socket in the container.
 //!
 //! Podman tells a plugin nothing about a container's other networks, and may connect them after Trunkline's. The
 //! redirect must be in place before the container's first query, so it covers every bridge that Podman has defined.
@@ -16,7 +16,6 @@ use serde::Deserialize;
 use crate::context::Context;
 use crate::interfaces::{namespaces, podman_files, sandbox};
 use crate::managers::dns::DnsManager;
-use crate::registry::Registry;
 
 /// The number of bridge subnets that fit into an update for the DNS server. `check` reports the containers on others.
 const MAX_BRIDGES: usize = 256;
@@ -26,9 +25,9 @@ const MAX_BRIDGES: usize = 256;
 pub(super) struct OtherNetworks {
     /// The bridges that a container of root may be on, in the order in which to try them.
     pub(super) bridges: Vec<PodmanBridge>,
-    /// The result of [`chosen_servers`].
+    /// The container's `--dns` servers.
     pub(super) chosen: Vec<IpAddr>,
-    /// The container's full ID, if it may be on any of the bridges or has chosen servers.
+    /// The container's full ID, if the DNS server needs a socket there: for the bridges, or for upstream servers.
     pub(super) podman_id: String,
     pub(super) has_rootless_bridge: bool,
 }
@@ -72,9 +71,9 @@ impl DnsManager {
         let mut bridges = parse_bridges(&definitions);
         // A bridge can be attached to the LAN itself. Its gateway is then the router, whose queries we must not take.
         bridges.retain(|bridge| !endpoint.addresses().any(|own| bridge.subnet.contains(&own.addr())));
-        let chosen = chosen_servers(&cx.registry.lock(), &endpoint);
+        let chosen = endpoint.container.dns_servers.unwrap_or_default();
         match endpoint.owner {
-            Some(owner) if !bridges.is_empty() || !chosen.is_empty() => {
+            Some(owner) if !bridges.is_empty() || !chosen.is_empty() || network.settings.dhcp => {
                 OtherNetworks { bridges, chosen, podman_id: owner.container, has_rootless_bridge: false }
             }
             _ => OtherNetworks::default(),
@@ -110,33 +109,9 @@ pub(crate) fn is_podmans(endpoint: &Endpoint) -> bool {
     endpoint.exposed.is_none() && endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Podman)
 }
 
-/// Returns the `--dns` servers of a Podman container, without those that could send its queries straight back.
-///
-/// Trunkline's server stands for the usual upstream servers, and so ends the list. A resolver in the container may
-/// expect the other servers in its resolv.conf, where it finds Trunkline's, so it is asked only if the list has
-/// nothing but loopback addresses.
-pub(super) fn chosen_servers(registry: &Registry, endpoint: &Endpoint) -> Vec<IpAddr> {
-    let mut chosen = Vec::new();
-    if !is_podmans(endpoint) || endpoint.container.rootless {
-        return chosen;
-    }
-
-    let servers = endpoint.container.dns_servers.as_deref().unwrap_or_default();
-    if servers.iter().all(IpAddr::is_loopback) {
-        return servers.to_vec();
-    }
-
-    for server in servers {
-        if registry.networks.values().any(|network| plan::dns::listen_addresses(network).contains(server)) {
-            break;
-        }
-        let inside = registry.endpoints.inside(&endpoint.attachment.namespace);
-        let is_own = inside.iter().any(|sibling| sibling.addresses().any(|own| own.addr() == *server));
-        if !is_own && !server.is_loopback() && !server.is_unspecified() {
-            chosen.push(*server);
-        }
-    }
-    chosen
+/// Returns whether the endpoint is that of a container of root's Podman, whose API can describe it.
+pub(super) fn is_roots(endpoint: &Endpoint) -> bool {
+    is_podmans(endpoint) && !endpoint.container.rootless
 }
 
 /// Returns whether the container of `endpoint` has more interfaces to the outside than Trunkline has given it.

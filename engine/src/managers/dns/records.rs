@@ -86,6 +86,7 @@ impl DnsManager {
         sources: Vec<IpAddr>,
     ) -> LocalDnsEndpoint {
         let OtherNetworks { bridges, podman_id, has_rootless_bridge, .. } = self.other_networks(&endpoint.id);
+        let described = podman::is_roots(endpoint).then_some(&endpoint.container);
         LocalDnsEndpoint {
             sources,
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
@@ -96,7 +97,9 @@ impl DnsManager {
             bridges,
             podman_id,
             has_rootless_bridge,
-            chosen: podman::chosen_servers(registry, endpoint),
+            chosen: described.and_then(|container| container.dns_servers.clone()).unwrap_or_default(),
+            project_names: described.and_then(|container| container.project_names.clone()).unwrap_or_default(),
+            awaited: self.awaited(endpoint),
         }
     }
 }

@@ -120,7 +120,7 @@ impl DnsManager {
             }
 
             if let Some(podman) = ids.iter().find_map(|id| redirects.other_networks.get(*id)) {
-                return podman_dns::container(&podman.bridges, &podman.chosen);
+                return podman_dns::container(&podman.bridges);
             }
             let is_closed = ids.iter().any(|id| self.redirects_all(&registry, id));
             Table { is_needed: !ids.is_empty(), ..docker_dns::container(is_closed) }

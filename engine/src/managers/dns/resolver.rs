@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::{Endpoint, Network, Resolver};
 
-use crate::managers::dns::{DnsManager, LeasedDns, is_internal};
+use crate::managers::dns::{DnsManager, LeasedDns, is_internal, podman};
 use crate::registry::Registry;
 
 /// The number of servers that glibc and musl use (`MAXNS` in resolv.conf(5)).
@@ -41,7 +41,9 @@ impl DnsManager {
             extend_unique(&mut resolver.search, leased.search);
             // musl queries all servers at once and takes the first response, so a leased server could deny a
             // container's name before ours answers. List them only if ours is not used, or may be unable to reach them.
-            if serving.is_none() || !(is_internal(network) || host_shares_subnet(registry, network, &lease)) {
+            // In a container of root's Podman, it has a socket, and they would be a way around `--dns`.
+            let is_reached = podman::is_roots(endpoint) || host_shares_subnet(registry, network, &lease);
+            if serving.is_none() || !(is_internal(network) || is_reached) {
                 extend_unique(&mut resolver.servers, leased.servers);
             }
         }

@@ -163,7 +163,7 @@ fn doubt(compiled: &Compiled, endpoint: &Endpoint) -> String {
     } else if endpoint.container.namespace.is_some() {
         "its labels are unknown; hint: declare them in the pod's network annotation, under cni-args"
     } else {
-        "its labels are unknown; hint: run `systemctl enable --now podman.socket`"
+        "its labels are unknown; hint: check that podman.socket is running, and that Podman responds"
     };
     reason.to_owned()
 }

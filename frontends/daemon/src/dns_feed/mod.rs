@@ -281,7 +281,7 @@ fn host_listener(address: SocketAddr) -> DnsListener {
 
 fn send(stream: &UnixStream, update: &DnsUpdate, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
     let text = serde_json::to_vec(update)?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(5))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);
     if !sockets.is_empty() {
         let fits = ancillary.push(SendAncillaryMessage::ScmRights(sockets));

@@ -101,7 +101,7 @@ impl Redact for EndpointView {
             name: self.name,
             aliases: self.aliases,
             mdns_names: self.mdns_names,
-            container: model::Container { id: None, ..self.container },
+            container: model::Container { id: None, project_names: None, ..self.container },
             labels: model::Labels::default(),
             secret_labels: model::SecretLabels::default(),
             identity_unknown: self.identity_unknown,

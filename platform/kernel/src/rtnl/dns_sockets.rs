@@ -22,10 +22,16 @@ pub(super) fn open(listener: &DnsListener, directory: Option<OwnedFd>) -> io::Re
         return Ok(vec![udp.into(), tcp.into()]);
     }
 
-    let outgoing = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?;
-    outgoing.set_mark(REDIRECT_MARK)?;
     SockRef::from(&udp).set_mark(REDIRECT_MARK)?;
-    Ok([udp.into(), tcp.into(), outgoing.into()].into_iter().chain(directory).collect())
+    let mut outgoing = vec![Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?];
+    // One socket cannot take turns between the address families.
+    if udp.local_addr()?.is_ipv6() {
+        outgoing.push(Socket::new(Domain::IPV6, Type::STREAM.nonblocking(), None)?);
+    }
+    for socket in &outgoing {
+        socket.set_mark(REDIRECT_MARK)?;
+    }
+    Ok([udp.into(), tcp.into()].into_iter().chain(outgoing.into_iter().map(Into::into)).chain(directory).collect())
 }
 
 fn bind_udp(listener: &DnsListener) -> io::Result<UdpSocket> {

@@ -30,7 +30,6 @@ fn guide_works_and_nothing_depends_on_the_package() {
     opens(&laptop, "http://paperless.local", "Paperless");
 
     host.machine.import_busybox("podman").unwrap();
-    host.ok(&advice::command(&read(PAGE), "podman.socket"));
     for page in ["first", "second"] {
         let server = recipes::serve(3000, page);
         let flags = "--replace --stop-timeout 0 --name wiki -p 3000:3000";

@@ -106,8 +106,7 @@ fn podman_container_routes_only_with_net_admin() {
     lan.laptop.add_route("10.8.0.0/24", "192.168.1.51").unwrap();
     let reaches = |address| lan.laptop.run("ping", ["-c1", "-W2", address]).is_ok();
 
-    // Podman's socket is disabled at first, as it is by default.
-    for preparation in ["true", "systemctl start podman.socket"] {
+    for preparation in ["systemctl stop podman.socket podman.service", "systemctl start podman.socket"] {
         host.ok(preparation);
         for (capability, is_router) in [("NET_RAW", false), ("NET_ADMIN", true)] {
             host.ok(&format!(

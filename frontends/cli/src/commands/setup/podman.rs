@@ -1,4 +1,4 @@
-//! Manages the network of root's Podman through its command, because its API service is usually off.
+//! Manages the network of root's Podman through its command, which works even if its API is masked.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -77,6 +77,9 @@ pub(super) fn networks() -> Result<Vec<RuntimeNetwork>, Error> {
 
 /// Creates the network `name`, which refers to `network`.
 pub(super) fn create_network(name: &str, network: &NetworkView) -> Result<(), Error> {
+    // The daemon's unit has not started the socket if Podman was installed later. `check` reports if it stays off.
+    let _ = kernel::child::output(Command::new("systemctl").args(["start", "podman.socket"]), &[], TIMEOUT);
+
     let driver = format!("trunkline-{}", network.driver);
     let option = format!("network={}", network.name);
     match podman(&["network", "create", "--driver", &driver, "--opt", &option, name]) {

@@ -64,7 +64,7 @@ fn find(app: &App, selector: &Selector) -> Result<Vec<Described>, Silence> {
 /// Asks one runtime. One that is not installed has no containers.
 fn ask(app: &App, runtime: Runtime, socket: &Path, selector: &Selector) -> Result<Vec<Described>, Silence> {
     if !socket.exists() {
-        // Podman has no daemon, and its socket is off by default.
+        // Podman has no daemon, so its containers run without its socket.
         let may_have_containers = runtime == Runtime::Podman && process::is_on_path("podman");
         return if may_have_containers { Err(Silence::SocketOff(runtime)) } else { Ok(Vec::new()) };
     }

@@ -15,6 +15,7 @@ pub(crate) mod names;
 mod notes;
 pub(crate) mod objects;
 pub(crate) mod podman;
+mod podman_projects;
 mod recreate;
 mod starting;
 pub(crate) mod survey;

@@ -1,70 +1,107 @@
 //! Reads the labels of Podman's containers from its Docker-compatible API, because Podman passes none to plugins.
 //!
 //! Podman locks a container while it attaches it, so the labels arrive just after the container has started. So do
-//! its `--dns` servers, and its capabilities, which Podman's files have too. Its socket is disabled by default.
+//! its `--dns` servers, for which its first DNS queries wait, and its capabilities, which Podman's files have too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::{Engine, EventSubscriber, RecvResult};
 use model::{EndpointId, Name, ResolvConf};
 
 use crate::runtimes::docker::client::Client;
+use crate::runtimes::docker::podman_projects;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How many containers are inspected at once. One that Podman keeps locked must not delay the others.
+const MAX_REQUESTS: usize = 8;
 
 /// The most bytes to read from a container's resolv.conf, which the container can write to.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// Starts a thread that looks up labels through `socket` after every event, until the engine stops.
 pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> io::Result<JoinHandle<()>> {
-    let client = Client::new(socket);
     let (_, events) = engine.subscribe_events(None);
-    thread::Builder::new().name("podman-labels".into()).spawn(move || watch(&engine, &client, events))
+    let (described, wakeups) = mpsc::sync_channel(1);
+    let projects = podman_projects::start(Arc::clone(&engine), Client::new(socket.clone()), wakeups)?;
+    engine.set_unanswered_containers(&BTreeSet::new());
+
+    thread::Builder::new().name("podman-labels".into()).spawn(move || {
+        watch(&engine, &Client::new(socket), events, described);
+        let _ = projects.join();
+    })
 }
 
-fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber) {
-    // Connecting starts Podman's service, so each endpoint gets only one response.
-    let mut answered: BTreeSet<EndpointId> = BTreeSet::new();
+#[expect(clippy::needless_pass_by_value, reason = "dropping the sender stops the other thread")]
+fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber, described: mpsc::SyncSender<()>) {
+    // The result of the latest request for each endpoint, and when it ended.
+    let mut results: BTreeMap<EndpointId, (Result<(), ErrorKind>, Instant)> = BTreeMap::new();
     let mut inspected: BTreeSet<EndpointId> = BTreeSet::new();
     loop {
-        let mut pending = engine.unlabeled_containers();
-        if !client.socket.exists() {
-            read_capabilities(engine, &pending, &mut inspected);
-            pending.clear();
-        }
-        answered.retain(|endpoint| pending.contains_key(endpoint));
-        pending.retain(|endpoint, _| !answered.contains(endpoint));
+        let pending = engine.unlabeled_containers();
+        results.retain(|endpoint, _| pending.contains_key(endpoint));
+        // Connecting starts Podman's service, so each endpoint gets only one response.
+        let mut due = Vec::from_iter(&pending);
+        due.retain(|(endpoint, _)| !matches!(results.get(*endpoint), Some((Ok(()) | Err(ErrorKind::NotFound), _))));
+        due.sort_by_key(|(endpoint, _)| results.get(*endpoint).map(|(_, ended)| *ended));
 
-        for (endpoint, container) in &pending {
-            match copy_details(engine, client, endpoint, container.as_str()) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    tracing::debug!(%container, %error, "failed to get labels from Podman; will retry");
-                    // Without a response, the other containers would only delay a shutdown.
-                    if error.kind() == ErrorKind::WouldBlock {
-                        break;
-                    }
+        let mut pause = if due.is_empty() { IDLE_INTERVAL } else { RETRY_INTERVAL };
+        if client.socket.exists() {
+            for (endpoint, result) in inspect_all(engine, client, &due[..due.len().min(MAX_REQUESTS)]) {
+                // Other endpoints may be next, and one whose request has timed out has already waited.
+                if !results.contains_key(endpoint) || matches!(result, Ok(()) | Err(ErrorKind::WouldBlock)) {
+                    pause = Duration::ZERO;
                 }
-                _ => {
-                    answered.insert(endpoint.clone());
-                }
+                results.insert(endpoint.clone(), (result, Instant::now()));
+                let _ = described.try_send(());
             }
+            let failed =
+                results.iter().filter(|(_, (result, _))| result.is_err_and(|kind| kind != ErrorKind::WouldBlock));
+            engine.set_unanswered_containers(&failed.map(|(endpoint, _)| endpoint.clone()).collect());
+        } else {
+            engine.set_unanswered_containers(&pending.keys().cloned().collect());
+            read_capabilities(engine, &pending, &mut inspected);
         }
 
-        let is_idle = client.socket.exists() && pending.keys().all(|endpoint| answered.contains(endpoint));
-        match events.next(if is_idle { IDLE_INTERVAL } else { RETRY_INTERVAL }) {
+        match events.next(pause) {
             RecvResult::Closed => return,
             // The next round covers the events that have piled up.
             _ => events = engine.subscribe_events(None).1,
         }
     }
+}
+
+/// Records the details of `containers` concurrently, and returns the result for each endpoint.
+fn inspect_all<'a>(
+    engine: &Engine,
+    client: &Client,
+    containers: &[(&'a EndpointId, &Name)],
+) -> Vec<(&'a EndpointId, Result<(), ErrorKind>)> {
+    thread::scope(|scope| {
+        let mut requests = Vec::new();
+        for &(endpoint, container) in containers {
+            let request = move || copy_details(engine, client, endpoint, container.as_str());
+            requests.push((endpoint, container, thread::Builder::new().spawn_scoped(scope, request)));
+        }
+
+        let mut results = Vec::new();
+        for (endpoint, container, request) in requests {
+            let result = request.and_then(|request| request.join().unwrap_or_else(|_| Err(ErrorKind::Other.into())));
+            if let Err(error) = &result {
+                tracing::debug!(%container, %error, "failed to get labels from Podman");
+            }
+            results.push((endpoint, result.map_err(|error| error.kind())));
+        }
+        results
+    })
 }
 
 /// Reads the capabilities of the `pending` containers from their files, and adds those that have one to `inspected`.
@@ -99,14 +136,20 @@ fn copy_details(engine: &Engine, client: &Client, endpoint: &EndpointId, contain
     engine.describe_container(endpoint, Some(&labels), net_admin, Some(chosen)).map_err(io::Error::other)
 }
 
-/// Replaces the servers that a network without DNS has put into the resolv.conf at `path`, such as those of a lease.
+/// Removes the servers from the resolv.conf at `path` through which queries would bypass the `chosen` ones, such as
+/// those of a lease.
 ///
-/// Podman drops the `chosen` servers as soon as a plugin returns any. On such a network, Trunkline's DNS server never
-/// sees the queries, so it cannot forward them.
+/// Podman drops the chosen servers as soon as a plugin returns any. They return to the file if Trunkline's DNS server
+/// does not forward the queries, because the network is internal or has no DNS.
 fn restore_servers(engine: &Engine, id: &EndpointId, path: &str, chosen: &[IpAddr]) -> io::Result<()> {
-    let found = engine.endpoints().into_iter().find(|endpoint| endpoint.id == *id && endpoint.name_servers.is_empty());
-    let Some(endpoint) = found else { return Ok(()) };
-    let provided: Vec<String> = endpoint.resolver.servers.iter().map(ToString::to_string).collect();
+    let Some(endpoint) = engine.endpoints().into_iter().find(|endpoint| endpoint.id == *id) else { return Ok(()) };
+    let network = engine.network(endpoint.network_id.as_str()).map_err(io::Error::other)?;
+    let mut provided = endpoint.resolver.servers;
+    if !endpoint.name_servers.is_empty() {
+        provided.retain(|server| network.settings.via.contains(server));
+        provided.extend(endpoint.lease.iter().flat_map(|lease| &lease.dns).map(|server| IpAddr::from(*server)));
+    }
+    let provided: Vec<String> = provided.iter().map(ToString::to_string).collect();
     let chosen: Vec<String> = chosen.iter().map(ToString::to_string).collect();
 
     let mut contents = Vec::new();
@@ -117,6 +160,8 @@ fn restore_servers(engine: &Engine, id: &EndpointId, path: &str, chosen: &[IpAdd
     }
 
     config.servers.retain(|server| !provided.contains(server) && !chosen.contains(server));
-    config.servers.extend(chosen);
+    if endpoint.name_servers.is_empty() || network.internal || config.servers.is_empty() {
+        config.servers.extend(chosen);
+    }
     fs::write(path, config.to_string())
 }

@@ -178,7 +178,7 @@ pub(super) fn warnings(listing: &Listing, endpoints: &[Endpoint]) -> Vec<String>
     if !listing.known.is_empty() || !gaps.is_empty() {
         return gaps;
     }
-    let hint = "start Docker, or run `systemctl enable --now podman.socket`";
+    let hint = "start Docker or podman.socket";
     vec![format!("neither Docker nor Podman has listed its containers; hint: {hint}")]
 }
 

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use expose::view::{ExposeReport, ExposeRequest};
 use expose::{Choices, Decision, HostSnapshot};
 use model::mdns::SUFFIX;
-use model::{ErrorCode, PortProtocol, Runtime};
+use model::{ErrorCode, PortProtocol};
 
 use super::listeners::Listeners;
 use super::taken_names::TakenName;
@@ -157,12 +157,7 @@ fn unavailable(problem: &str) -> ApiError {
 fn rejection(error: &expose::Error, listing: &Listing) -> ApiError {
     match (error, report::warnings(listing, &[]).first()) {
         (expose::Error::NotFound(_), Some(problem)) => unavailable(problem),
-        (expose::Error::NotFound(_), None) => {
-            let has_podman = listing.known.contains(&Runtime::Podman);
-            let podman = if has_podman { "" } else { "; those of Podman need `systemctl enable --now podman.socket`" };
-            ApiError::new(StatusCode::NOT_FOUND, format!("{error}{podman}")).with_code(ErrorCode::EndpointNotFound)
-        }
-        (expose::Error::Mistyped { .. }, _) => {
+        (expose::Error::NotFound(_) | expose::Error::Mistyped { .. }, _) => {
             ApiError::new(StatusCode::NOT_FOUND, error.to_string()).with_code(ErrorCode::EndpointNotFound)
         }
         (expose::Error::Invalid(_), _) => ApiError::invalid(error.to_string()).with_code(ErrorCode::InvalidArgument),

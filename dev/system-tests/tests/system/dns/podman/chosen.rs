@@ -2,12 +2,9 @@
 
 use testkit::{DhcpServer, Host, Podman, TestDaemon, until_eq};
 
-use super::{Fixture, lan, start_as_root};
+use super::{Fixture, TRUNKLINE, WWW, lan, start_as_root};
 use crate::dns::fixture::{Behavior, REFUSED, Upstream};
-use crate::fixtures::{advice, bin_dir, podman_socket};
-
-const WWW: &str = "www.example.test";
-const TRUNKLINE: &str = "169.254.53.53";
+use crate::fixtures::{advice, bin_dir, host, podman_socket};
 
 #[test]
 fn dropped_servers_get_the_queries() {
@@ -55,19 +52,71 @@ fn dropped_servers_get_the_queries() {
 }
 
 #[test]
-fn chosen_server_that_only_the_host_reaches_still_answers() {
-    let (_switch, host, _router, _upstream) = lan();
+fn host_never_asks_a_chosen_server_in_place_of_the_container() {
+    let (_switch, host, _router, of_router) = lan();
     host.add_address("lo", "10.99.0.53/32").unwrap();
-    let _on_vpn = Upstream::start(&host, "10.99.0.53", 2, Behavior::Normal);
+    let on_vpn = Upstream::start(&host, "10.99.0.53", 2, Behavior::Normal);
     let fixture = start_as_root(&host);
     host.run("sh", ["-ec", "echo nameserver 10.99.0.53 >/etc/resolv.conf"]).unwrap();
     let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
 
+    // A VPN client's firewall closes all paths but its tunnel.
+    fixture.run("vpn", "--network lan --dns 192.168.1.1");
+    until_eq("the answer", &"203.0.113.1", || fixture.dig("vpn", TRUNKLINE, WWW));
+    let rules = "table ip vpn { chain out { type filter hook output priority 0; ip daddr 192.168.1.1 drop; }; }";
+    host.run("nsenter", ["--net", "--target", &fixture.pid("vpn"), "nft", rules]).unwrap();
+    fixture.run_dig("vpn", TRUNKLINE, "private.wild.test");
+    assert_eq!(of_router.queries("private"), 0);
+    fixture.ok("rm -f -t 0 vpn");
+
     fixture.run("app", "--network lan --dns 10.99.0.53");
-    // Until the daemon has read the flag, the usual servers would answer anyway.
-    fixture.run("later", "--network lan --dns 192.168.1.1");
-    until_eq("the answer of the later container", &"203.0.113.1", || fixture.dig("later", TRUNKLINE, WWW));
-    assert_eq!(fixture.dig("app", TRUNKLINE, WWW), "203.0.113.2");
+    fixture.run_dig("app", TRUNKLINE, "private.wild.test");
+    assert_eq!(on_vpn.queries("private"), 0);
+    let report = host::unwrapped(&advice::finished_check(&fixture.daemon, "").stdout);
+    assert!(report.contains("app cannot reach its DNS server 10.99.0.53"), "{report}");
+}
+
+#[test]
+fn chosen_ipv6_server_sees_the_container_over_udp_and_tcp() {
+    let (_switch, host, router, _upstream) = lan();
+    host::ip(&router, "address add fd00:1::2/64 dev eth0 nodad");
+    let chosen = Upstream::start(&router, "fd00:1::2", 2, Behavior::Normal);
+    let fixture = start_as_root(&host);
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+    let flags = "-o parent=eth0 -o dns=true --subnet 10.20.0.0/24 --subnet fd00:1::/64";
+    fixture.daemon.ok(format!("network create {flags} dual").split(' ')).unwrap();
+    fixture.ok("network create -d trunkline-macvlan -o network=dual dual");
+
+    for (name, address, bridge) in [("alone", "fd00:1::30", ""), ("bridged", "fd00:1::31", "--network back")] {
+        fixture.run(name, &format!("--network dual:ip6={address} {bridge} --dns fd00:1::2"));
+        for behavior in [Behavior::Normal, Behavior::Truncates] {
+            chosen.set(behavior);
+            until_eq(name, &"203.0.113.2", || fixture.dig(name, TRUNKLINE, WWW));
+            assert_eq!(chosen.client(WWW), address.parse().ok(), "{name} with {behavior:?}");
+        }
+    }
+}
+
+#[test]
+fn resolv_conf_has_no_way_around_the_chosen_server() {
+    let (switch, host, _router, _upstream) = lan();
+    host::ip(&host, "address flush dev eth0");
+    let dhcp = Host::joined("dhcp", &switch, "192.168.1.4/24").unwrap();
+    let flags =
+        ["--dhcp-range=192.168.1.100,192.168.1.110", "--dhcp-option=option:dns-server,192.168.1.1", "--no-ping"];
+    let _dhcp = DhcpServer::home_router(&dhcp, &flags).unwrap();
+    let daemon = TestDaemon::start(&host).unwrap();
+    let podman = Podman::start(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
+    let fixture = Fixture::start(daemon, podman, "-o parent=eth0 -o dhcp=true -o dns=true lan");
+
+    fixture.run("app", "--network lan --dns 192.168.1.2");
+    fixture.run("plain", "--network lan");
+    assert_eq!(fixture.servers("app"), TRUNKLINE);
+    assert_eq!(fixture.dig("plain", TRUNKLINE, WWW), "203.0.113.1");
+
+    host.add_address("eth0", "192.168.1.10/24").unwrap();
+    let report = advice::finished_check(&fixture.daemon, "");
+    assert!(!report.stdout.contains("[dns_servers_disagree]"), "{report}");
 }
 
 #[test]
@@ -104,16 +153,11 @@ fn dropped_servers_replace_those_of_a_lease() {
     let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
     let storage = fixture.podman.root().join("run/containers/storage");
     host.run("ln", ["-s", storage.to_str().unwrap(), "/run/containers/storage"]).unwrap();
-    let servers = |container: &str| {
-        let pid = fixture.ok(&format!("inspect -f {{{{.State.Pid}}}} {container}"));
-        let text = std::fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).unwrap();
-        text.lines().filter_map(|line| line.strip_prefix("nameserver ")).collect::<Vec<_>>().join(" ")
-    };
 
     fixture.run("plain", "--network lan");
     fixture.run("app", "--network lan --dns 192.168.1.2 --dns 192.168.1.1");
-    until_eq("the servers of app", &"192.168.1.2 192.168.1.1", || servers("app"));
-    assert_eq!(servers("plain"), "192.168.1.3");
+    until_eq("the servers of app", &"192.168.1.2 192.168.1.1", || fixture.servers("app"));
+    assert_eq!(fixture.servers("plain"), "192.168.1.3");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests a Podman container that is on a Trunkline network and on one of Podman's own bridges, with aardvark-dns.
 
+mod api;
 mod chosen;
+mod resolvers;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -12,6 +14,8 @@ use super::fixture::{Behavior, REFUSED, Upstream};
 use super::parse_answer;
 use crate::fixtures::{advice, bin_dir, host};
 
+const WWW: &str = "www.example.test";
+const TRUNKLINE: &str = "169.254.53.53";
 const LAN: &str = "-o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 --ip-range 192.168.1.128/25 lan";
 
 /// A host with Podman and the DNS server, on a LAN whose router gives public names the address 203.0.113.1.
@@ -41,13 +45,23 @@ impl<'h> Fixture<'h> {
         self.ok(&format!("run -d --name {name} {options} busybox sleep 100000"));
     }
 
+    fn pid(&self, container: &str) -> String {
+        self.ok(&format!("inspect -f {{{{.State.Pid}}}} {container}"))
+    }
+
+    /// Returns the servers in the resolv.conf of `container`.
+    fn servers(&self, container: &str) -> String {
+        let text = fs::read_to_string(format!("/proc/{}/root/etc/resolv.conf", self.pid(container))).unwrap();
+        text.lines().filter_map(|line| line.strip_prefix("nameserver ")).collect::<Vec<_>>().join(" ")
+    }
+
     /// Asks `server` from the network namespace of `container`. Returns the record data, or else the response code.
     fn dig(&self, container: &str, server: &str, question: &str) -> String {
         parse_answer(&self.run_dig(container, server, question))
     }
 
     fn run_dig(&self, container: &str, server: &str, question: &str) -> Output {
-        let pid = self.ok(&format!("inspect -f {{{{.State.Pid}}}} {container}"));
+        let pid = self.pid(container);
         let line = format!("--net --target {pid} dig +tries=1 +time=3 @{server} {question}");
         self.daemon.host().output("nsenter", line.split(' ')).unwrap()
     }
@@ -213,9 +227,9 @@ fn chosen_server_is_the_only_upstream_server() {
     fixture.ok("network create --internal inner");
     let servers = ["169.254.53.53"];
 
-    // Without a choice, the lease's domain belongs to the lease's server, which the host does not use.
+    // Without a choice, the lease's server comes before the host's.
     fixture.run("plain", "--network lan --network back");
-    fixture.assert_answers("plain", &servers, &[("nas.home.test", "203.0.113.3"), ("www.example.test", "203.0.113.1")]);
+    fixture.assert_answers("plain", &servers, &[("nas.home.test", "203.0.113.3"), ("www.example.test", "203.0.113.3")]);
     assert!(fixture.dig("plain", servers[0], "-x 10.89.0.2").contains("db."));
 
     fixture.run("app", "--network lan --network back --dns 192.168.1.2");

@@ -9,6 +9,7 @@ use site::{Answer, CHOSEN, HOSTS, HostKind, Site};
 use crate::fixtures::testbed::{Driver, Runtime, Settings};
 
 const TABLE: &str = include_str!("table.txt");
+const REFERENCE: &str = include_str!("../../../../../../docs/reference/dns.md");
 
 /// The name and the server of each choice for `--dns`.
 const FLAGS: [(&str, Option<&str>); 3] = [("none", None), ("chosen", Some(CHOSEN)), ("host's", Some(HOSTS))];
@@ -98,16 +99,30 @@ fn observe(site: &Site<'_>, client: Client, (driver, settings): (Driver, Setting
     answers
 }
 
+/// Returns the words with which the DNS reference explains why a row may differ from the runtime's own driver.
+fn documented_difference(client: Client, network: Network, has_flag: bool) -> Option<&'static str> {
+    match (client, network, has_flag) {
+        (Client::Podman, ..) | (_, Network::Overlay, _) | (Client::Docker | Client::Cni, _, true) => None,
+        (_, Network::Dhcp, false) => Some("where the runtime's own driver ignores the lease"),
+        (Client::PodmanWithBridge, Network::Dhcp, true) => Some("inside the container, even on a Podman bridge"),
+    }
+}
+
 /// Compares the rows of one host and one client with the table.
 fn verify(host: HostKind, client: Client) {
     let prefix = format!("{:9} | {:16} |", format!("{host:?}"), format!("{client:?}"));
     let mut rows = Vec::new();
+    let mut undocumented = Vec::new();
     Site::run(host, client.runtime(), |site| {
         for network in [Network::Dhcp, Network::Overlay] {
             let ours = observe(site, client, network.trunklines(site));
             let theirs = observe(site, client, network.runtimes_own(client));
-            for (((flag, _), ours), theirs) in FLAGS.iter().zip(ours).zip(theirs) {
+            for (((flag, server), ours), theirs) in FLAGS.iter().zip(ours).zip(theirs) {
                 let row = format!("{prefix} {:7} | {flag:6} | {ours} | {theirs}", format!("{network:?}"));
+                let reason = documented_difference(client, network, server.is_some());
+                if ours != theirs && !reason.is_some_and(|words| REFERENCE.contains(words)) {
+                    undocumented.push(row.clone());
+                }
                 rows.push(row.trim_end().to_owned());
             }
         }
@@ -115,6 +130,7 @@ fn verify(host: HostKind, client: Client) {
 
     let expected = Vec::from_iter(TABLE.lines().filter(|line| line.starts_with(&prefix)));
     assert!(rows == expected, "expected:\n{}\nobserved:\n{}", expected.join("\n"), rows.join("\n"));
+    assert!(undocumented.is_empty(), "the reference does not explain:\n{}", undocumented.join("\n"));
 }
 
 macro_rules! tests {

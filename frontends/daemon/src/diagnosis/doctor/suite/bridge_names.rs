@@ -77,7 +77,7 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
 fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAddr> {
     let Container { cx, network, endpoint, .. } = *container;
     let has_own_server = servers.iter().any(|server| endpoint.resolver.servers.contains(server));
-    if !has_own_server || !network.settings.dns || endpoint.container.rootless {
+    if !has_own_server || !network.settings.dns || network.internal || endpoint.container.rootless {
         return None;
     }
 
@@ -89,10 +89,17 @@ fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAdd
 }
 
 fn describe_foreign(container: &Container<'_>, server: IpAddr) -> String {
+    let endpoint = container.endpoint;
+    let is_leased = endpoint.lease.iter().flat_map(|lease| &lease.dns).any(|leased| server == *leased);
+    let fix = if is_leased && !endpoint.container.dns_servers.iter().flatten().any(|chosen| *chosen == server) {
+        "restart the container"
+    } else {
+        "if you passed it with --dns, give the container only bridges that have DNS, as `podman network create` \
+         makes them"
+    };
     format!(
         "the container has the DNS server {server} as well as Trunkline's, so it either lacks the names on network {} \
-         or bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
-         `podman network create` makes them",
+         or bypasses that server; hint: {fix}",
         container.network.name
     )
 }
@@ -119,7 +126,7 @@ fn describe(container: &Container<'_>, server: IpAddr) -> String {
     } else if container.is_forwarder(server) {
         "keep Podman's network definitions in /etc/containers/networks, and restart the container".to_owned()
     } else {
-        format!("give this host an address in the subnet of {network}, and restart the container")
+        format!("keep the container off networks that have other DNS servers than {network}")
     };
     format!(
         "DNS server {server} does not know the names on the container's Podman bridge, so they fail whenever Podman \

@@ -131,6 +131,13 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
         ));
     }
 
+    if resolver.has_own_forwarders
+        && let Some(message) = on_route_of_host(container, &upstream)
+        && best_status(sender, &servers, required, LOOKUP_WAIT) < required
+    {
+        return Outcome::Confirmed(container.finding(container.code, &message).into());
+    }
+
     let is_established = matches!(upstream.sender, Sender::Host) || container.has_responded(TEST.name, upstream.server);
     if matches!(upstream.status, DnsStatus::Silent | DnsStatus::Unreachable)
         && let Some(warning) = outage::explain(upstream.sender, upstream.server, is_established)
@@ -154,6 +161,29 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
     );
     let retry = || best_status(sender, &servers, required, LOOKUP_WAIT) >= required;
     container.confirm(&Failure { probe: Probe::PublicLookup, message, target: upstream.server, request, retry: &retry })
+}
+
+/// Describes the silence of a `--dns` server that is on the host itself, or on another of its links, such as a VPN.
+fn on_route_of_host(container: &Container<'_>, upstream: &Upstream<'_>) -> Option<String> {
+    let Upstream { server, sender: sender @ Sender::Container(_), status } = *upstream else { return None };
+    let is_elsewhere = match Sender::Host.route(server)? {
+        Route::Local => !server.is_loopback() && !container.network.settings.host_access,
+        Route::Via { link, .. } => {
+            let is_default = matches!(Sender::Host.default_route(Family::of(server)),
+                Some(Route::Via { link: uplink, .. }) if uplink == link);
+            !is_default && matches!(sender.route(server), Some(Route::Via { gateway: Some(_), .. }))
+        }
+        _ => false,
+    };
+    if !is_elsewhere || status >= DnsStatus::Failed || container.network.settings.driver.is_overlay() {
+        return None;
+    }
+    Some(format!(
+        "{} cannot reach its DNS server {server}, because its queries do not take the host's route to it; hint: \
+         choose a server that network {} reaches, or remove --dns",
+        sender.name(),
+        container.network.name
+    ))
 }
 
 /// Returns the time for the first query, which is short if silence is likely. The one before a finding gets full time.
@@ -205,7 +235,8 @@ fn find_upstream<'a>(
     let mut silent = Vec::new();
     for server in candidates.into_iter().take(MAX_SERVERS) {
         // A container writes its own resolv.conf, so it must not choose where the host sends packets.
-        let sender = if of_host.contains(&server) { Sender::Host } else { container.sender() };
+        let is_chosen = resolver.has_own_forwarders && resolver.forwarders.contains(&(server, false));
+        let sender = if of_host.contains(&server) && !is_chosen { Sender::Host } else { container.sender() };
         let upstream = Upstream { server, sender, status: sender.dns_status(server, SHORT_WAIT) };
         if upstream.status >= DnsStatus::Failed {
             return Ok(upstream);
