@@ -18,6 +18,7 @@ mod lint;
 mod probe;
 mod process;
 mod progress;
+mod record;
 mod release;
 mod rootfs;
 mod scratch;
@@ -47,6 +48,8 @@ enum Command {
     Install(dist::Prebuilt),
     /// Run the unit tests and the main system tests, or more with --full
     Test(test::Args),
+    /// Renew the recordings that the tests of `explain` replay, and their snapshots
+    Record(record::Args),
     /// Test a rolling upgrade from an older commit
     Upgrade {
         /// The Git revision to upgrade from
@@ -107,6 +110,7 @@ fn main() -> ExitCode {
         Command::Demo(args) => demo::run(&args),
         Command::Install(args) => install::run(&args).map(|()| 0),
         Command::Test(args) => test::run(&args),
+        Command::Record(args) => record::run(&args),
         Command::Upgrade { commit } => test::upgrade(&commit),
         Command::Kernels { series } => test::kernels(&series),
         Command::Lint => lint::run().map(|()| 0),

@@ -1,7 +1,8 @@
 //! Runs the real daemon on a test host, with private state.
 
 use std::ffi::OsStr;
-use std::os::unix::fs::symlink;
+use std::fs::Permissions;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::{env, fs};
@@ -20,6 +21,9 @@ const SOCKET: &str = "TRUNKLINE_SOCKET";
 /// identified by [`SOCKET`], but `run` removes that variable from its workloads.
 const MARKER_ENV: &str = "LAB_DAEMON";
 
+/// The environment variable with the directory in which the daemon records the requests of `explain`.
+const RECORDINGS_ENV: &str = "TRUNKLINE_RECORDINGS";
+
 /// Returns the path of the binary under test. Fails if `TRUNKLINE_BIN` does not name a file.
 pub fn program() -> Result<PathBuf, Error> {
     binary_from_env("TRUNKLINE_BIN")
@@ -33,6 +37,19 @@ pub fn cni_program() -> Result<PathBuf, Error> {
 fn binary_from_env(variable: &'static str) -> Result<PathBuf, Error> {
     let path = env::var_os(variable).map(PathBuf::from).filter(|path| path.is_file());
     path.ok_or(Error::NoProgram { variable })
+}
+
+/// Creates this test's own directory for recordings, if `cargo xtask record` has asked for them.
+fn recordings_of_test() -> Result<Option<PathBuf>, Error> {
+    let Some(all) = env::var_os(RECORDINGS_ENV) else { return Ok(None) };
+    // nextest runs each test in a process of its own, and passes the test's name.
+    let Some(test) = env::args().skip(1).find(|argument| argument.contains("::")) else { return Ok(None) };
+
+    let directory = Path::new(&all).join(test.replace("::", "."));
+    fs::create_dir_all(&directory).map_err(Error::io("create a directory for recordings"))?;
+    // The user who has started the tests must be able to remove root's files.
+    fs::set_permissions(&directory, Permissions::from_mode(0o777)).map_err(Error::io("share the recordings"))?;
+    Ok(Some(directory))
 }
 
 /// A `trunkline daemon` process on a test host, with its state, socket and log in a temporary directory.
@@ -107,6 +124,9 @@ impl<'h> TestDaemon<'h> {
         let mut command = self.cli_command(["daemon", "--state-dir"]);
         command.arg(self.state_dir()).arg("--run-dir").arg(self.run_dir()).arg("--socket").arg(self.socket());
         command.args(&self.arguments).envs(variables.iter().copied());
+        if let Some(directory) = recordings_of_test()? {
+            command.env(RECORDINGS_ENV, directory);
+        }
         self.process.launch(command)
     }
 

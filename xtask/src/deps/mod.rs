@@ -116,7 +116,7 @@ const CORE_EXTERNAL: [&str; 17] = [
 ];
 
 /// Additional external crates that the tests of core crates may use.
-const CORE_TEST_EXTERNAL: [&str; 2] = ["fastrand", "proptest"];
+const CORE_TEST_EXTERNAL: [&str; 5] = ["fastrand", "insta", "proptest", "regex", "serde_json"];
 
 /// The external crates that plugins and the API crate may use. Async runtimes are excluded on purpose.
 const PLUGIN_EXTERNAL: [&str; 7] =

@@ -121,7 +121,7 @@ fn layer_rules_apply_to_dev_and_build_dependencies() {
     );
     assert_eq!(
         check("core/ipam", &[("tempfile", Some("dev"))]),
-        ["core/ipam → tempfile: core dev-dependencies are limited to fastrand, proptest"]
+        ["core/ipam → tempfile: core dev-dependencies are limited to fastrand, insta, proptest, regex, serde_json"]
     );
     assert_eq!(check("engine", &[("mockall", Some("dev"))]).len(), 1);
     assert_eq!(check("core/ipam", &[("core/model", Some("build")), ("cc", Some("build"))]).len(), 1);

@@ -166,5 +166,20 @@ fn codes_page_is_current() {
         let severity = if code.is_warning() { " (warning)" } else { "" };
         format!("`{code}`{severity}: {} {}", code.summary(), code.fix())
     }));
+
+    page.heading(2, "Causes");
+    page.paragraph("`trunkline explain` shows the code in brackets, and in the `cause` field of its JSON output.");
+    page.bullets(causes().into_iter());
     check_or_update("codes.md", page);
+}
+
+/// Returns a line for each cause of `explain`. The schema has their codes and their doc comments.
+fn causes() -> Vec<String> {
+    let schema = schemars::schema_for!(explain::Cause);
+    let variants = schema.get("oneOf").unwrap().as_array().unwrap();
+    let line = |variant: &serde_json::Value| {
+        let description = variant["description"].as_str().unwrap().replace('\n', " ");
+        format!("`{}`: {description}", variant["const"].as_str().unwrap())
+    };
+    variants.iter().map(line).collect()
 }

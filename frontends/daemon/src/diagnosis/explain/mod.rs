@@ -3,6 +3,8 @@
 pub(crate) mod host;
 mod namespaces;
 mod runtimes;
+#[cfg(feature = "recorder")]
+mod test_recorder;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -98,7 +100,12 @@ fn has_renumbered(before: &[NetworkView], after: &[NetworkView]) -> bool {
 fn investigate(request: &Request, inventory: &Inventory, cluster: &Cluster<'_>) -> Result<Report, ApiError> {
     let app = cluster.app;
     namespaces::remember(&app.engine, &inventory.networks, Some(&inventory.this));
-    match explain::explain(request, inventory, cluster) {
+    #[cfg(feature = "recorder")]
+    let result = test_recorder::explain(request, inventory, cluster);
+    #[cfg(not(feature = "recorder"))]
+    let result = explain::explain(request, inventory, cluster);
+
+    match result {
         Ok(report) => Ok(report),
         Err(Error::Invalid(message)) => Err(ApiError::invalid(message)),
         Err(Error::RuntimeSilent(message)) => {
