@@ -1,18 +1,22 @@
 //! Explains why a source can or cannot reach a destination (`trunkline explain`).
 //!
 //! The crate performs no I/O. [`explain`] asks an [`Observer`] to watch the namespaces on the path and to send a probe,
-//! and then reasons from what was observed:
+//! and then reasons from what was observed. Each folder is one stage, and uses only those that precede it here, which
+//! `cargo xtask deps` enforces:
 //!
-//! 1. `capture` records every interface on which the probe appears, on each host.
-//! 2. `trail` orders these sightings by following veth peers, bridges, parent interfaces and tunnels.
-//! 3. `narrate` turns the trail into steps.
-//! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
+//! 1. `request`, `report`, `observer` and `inventory` define the question, the result, the queries and the records.
+//! 2. `context` sends the queries of one request, and remembers the hosts that did not answer.
+//! 3. `lookup` finds containers through their runtimes, the holders of floating IPs, and the daemon's findings.
+//! 4. `capture` records every interface on which a probe appears, orders these sightings into a trail, and turns the
+//!    trail into steps.
+//! 5. `network_policy` names the policy that decides on the probe.
+//! 6. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
+//! 7. `path` combines these for one flow, and adds what one packet cannot show, such as loss and the path MTU.
+//! 8. `names` finds the addresses of the destination, and tests the path to a DNS server that is silent.
+//! 9. `web` tests the server behind a URL, and `device` takes the place of a device on the LAN.
+//! 10. `investigate` tests each address of the destination, and combines the results into the report.
 //!
-//! `path` combines them for one flow. `dns`, `address`, `loss`, `mtu` and `processes` add what one packet cannot show.
-//! `destination` finds the addresses of a name, `several` combines their results, and `containers` asks the runtimes.
-//! `lan` takes the place of a device on the LAN and resolves `.local` names, and `web` tests the server behind a URL.
-//! `multicast` handles broadcast and multicast destinations, without a probe. `known` adds the daemon's findings. See
-//! `design/diagnosis.md`.
+//! See `design/diagnosis.md` for the reasons, and `tests/replays` for a report of each cause.
 //!
 //! # Example
 //!
@@ -35,52 +39,28 @@
 
 #![forbid(unsafe_code)]
 
-mod address;
-mod any_mac;
-pub mod browser;
 mod capture;
-mod cause;
-mod containers;
 mod context;
-mod destination;
+mod device;
 mod diagnose;
-mod dns;
-mod floating;
 mod inventory;
 mod investigate;
-mod known;
-mod lan;
-mod loss;
-mod mtu;
-mod multicast;
-mod narrate;
+mod lookup;
+mod names;
 mod network_policy;
-pub mod observation;
+mod observer;
 mod path;
-mod policy_gaps;
-mod processes;
-pub mod query;
-pub mod remedy;
 mod report;
 mod request;
-mod rule;
-pub mod runtime;
-mod several;
-mod source;
-mod step;
-mod trail;
-mod url;
-mod verdict;
 mod web;
 
-pub use cause::Cause;
-pub use containers::{is_container_failing, pod_of_infra};
 pub use inventory::Inventory;
 pub use investigate::explain;
+pub use lookup::containers::{is_container_failing, pod_of_infra};
 pub use model::Family;
-pub use network_policy::allows_ping;
-pub use policy_gaps::policy_gaps;
-pub use query::Observer;
-pub use report::{AddressResult, Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
-pub use request::{Error, Protocol, Request, Target};
-pub use url::Url;
+pub use network_policy::{allows_ping, policy_gaps};
+pub use observer::query::Observer;
+pub use observer::{observation, query, remedy, runtime};
+pub use report::{AddressResult, Cause, Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
+pub use request::{Error, Protocol, Request, Target, Url};
+pub use web::browser;

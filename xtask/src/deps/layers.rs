@@ -1,4 +1,4 @@
-//! Enforces the direction of the imports between the top-level modules of the engine, the daemon and the command line.
+//! Enforces the direction of the imports between the top-level modules of the largest crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
@@ -56,6 +56,24 @@ pub(super) const DAEMON: &[&str] = &[
     "routes",
     "startup",
     "fuzzing",
+];
+
+/// The stages of `explain`, from the bottom up. Its `lib.rs` describes them.
+pub(super) const EXPLAIN: &[&str] = &[
+    "request",
+    "report",
+    "observer",
+    "inventory",
+    "context",
+    "lookup",
+    "capture",
+    "network_policy",
+    "diagnose",
+    "path",
+    "names",
+    "web",
+    "device",
+    "investigate",
 ];
 
 /// The command line's modules, from the bottom up.

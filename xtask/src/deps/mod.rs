@@ -143,7 +143,11 @@ pub(crate) fn run() -> Result<(), Error> {
     let mut violations = layer_violations(&metadata);
     violations.extend(unsafe_code(&metadata, |path| fs::read_to_string(path).map_err(Error::file("read", path)))?);
     violations.extend(engine::check(&metadata.workspace_root.join("engine/src"))?);
-    for (directory, order) in [("frontends/daemon/src", layers::DAEMON), ("frontends/cli/src", layers::CLI)] {
+    for (directory, order) in [
+        ("core/explain/src", layers::EXPLAIN),
+        ("frontends/daemon/src", layers::DAEMON),
+        ("frontends/cli/src", layers::CLI),
+    ] {
         violations.extend(engine::check_layers(&metadata.workspace_root.join(directory), order)?);
     }
     if !violations.is_empty() {

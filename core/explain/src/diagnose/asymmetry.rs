@@ -1,10 +1,10 @@
 //! Replies that leave a container through another interface than the one on which the request arrived.
 
-use super::{Leg, routing};
-use crate::capture::Interface;
-use crate::observation::Class;
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Status, Step, StepKind, narrate};
+use super::routing;
+use crate::capture::{Handoff, Leg, narrate};
+use crate::context::Interface;
+use crate::observer::Class;
+use crate::report::{Cause, Direction, Status, Step, StepKind};
 
 /// Warns if the reply of `leg` takes another interface, whatever becomes of it.
 pub(crate) fn warning(leg: &Leg<'_>) -> Option<Step> {

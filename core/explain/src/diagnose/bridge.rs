@@ -3,11 +3,11 @@
 use model::MacAddr;
 use plan::overlay::VXLAN;
 
-use super::{Leg, interface};
-use crate::capture::{Hop, Interface};
-use crate::observation::{Route, Space};
-use crate::query::Action;
-use crate::{Cause, Step, StepKind};
+use super::interface;
+use crate::capture::{Hop, Leg};
+use crate::context::Interface;
+use crate::observer::{Action, Route, Space};
+use crate::report::{Cause, Step, StepKind};
 
 /// Examines why a bridge did not pass on a frame that it got from a port or from its own namespace.
 pub(super) fn forward(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {

@@ -2,11 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::{Leg, neighbor};
+use super::neighbor;
+use crate::capture::{Handoff, Leg};
 use crate::inventory::Site;
-use crate::observation::Space;
-use crate::query::Outcome;
-use crate::trail::Handoff;
+use crate::observer::{Outcome, Space};
 use crate::{Cause, Direction, Place, Protocol, Step, StepKind};
 
 /// How long a control probe waits for a response, in milliseconds.

@@ -3,12 +3,12 @@
 use plan::exposed::{HOST_LINK, MARK};
 use plan::nft::exposed::{IMPOSTOR_COMMENT, ISOLATED_COMMENT};
 
-use super::{Leg, routing};
-use crate::capture::Hop;
+use super::routing;
+use crate::capture::{Handoff, Hop, Leg, narrate};
 use crate::inventory::{PathEnd, Site};
-use crate::observation::{Route, Traced};
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Step, StepKind, lan, narrate};
+use crate::lookup::lan;
+use crate::observer::{Route, Traced};
+use crate::report::{Cause, Direction, Step, StepKind};
 
 /// Reports that one of the rules for exposed addresses has dropped the request.
 pub(super) fn refused(leg: &Leg<'_>) -> Option<Step> {

@@ -3,13 +3,14 @@
 use model::HostId;
 use plan::nft::{host_access, ports};
 
-use super::Leg;
-use crate::capture::ProbeCapture;
+use crate::capture::{Leg, ProbeCapture};
 use crate::context::RequestContext;
+use crate::diagnose::rule;
 use crate::inventory::Site;
-use crate::observation::{Block, State, Traced};
-use crate::remedy::Remedy;
-use crate::{Cause, Direction, Step, StepKind, network_policy, rule, step};
+use crate::observer::remedy::Remedy;
+use crate::observer::{Block, State, Traced};
+use crate::report::step;
+use crate::{Cause, Direction, Step, StepKind, network_policy};
 
 /// Reports a rule that was seen to stop a packet that `select` accepts, preferably where the trail ends.
 pub(super) fn traced(leg: &Leg<'_>, select: impl Fn(Traced, Direction) -> bool) -> Option<Step> {

@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use plan::overlay::GATEWAY_BRIDGE;
 
-use super::{Leg, routing};
-use crate::capture::{Hop, Interface};
+use super::routing;
+use crate::capture::{Handoff, Hop, Leg, narrate, trail};
+use crate::context::Interface;
 use crate::inventory::Site;
-use crate::observation::{Block, Flow, Route, Space, State, Traced};
-use crate::remedy::Remedy;
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Protocol, Step, StepKind, narrate, trail};
+use crate::observer::remedy::Remedy;
+use crate::observer::{Block, Flow, Route, Space, State, Traced};
+use crate::{Cause, Direction, Protocol, Step, StepKind};
 
 /// Returns the traced rule that changed the request's destination in a namespace, and its target.
 pub(super) fn translation<'a>(leg: &Leg<'_>, state: &'a State) -> Option<(&'a Block, SocketAddr)> {

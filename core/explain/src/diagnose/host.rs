@@ -1,10 +1,10 @@
 //! Hosts that are down.
 
-use super::{Leg, forwarding};
+use super::forwarding;
+use crate::capture::{Handoff, Leg};
 use crate::context::RequestContext;
 use crate::inventory::{PathEnd, Site};
-use crate::trail::Handoff;
-use crate::{Cause, Step, StepKind};
+use crate::report::{Cause, Step, StepKind};
 
 /// Reports a path end whose host the cluster considers failed.
 pub(crate) fn failed(cx: &RequestContext<'_>, end: &PathEnd<'_>) -> Option<Step> {

@@ -6,11 +6,10 @@ use ipnet::IpNet;
 use model::MacAddr;
 use model::view::EndpointView;
 
-use super::Leg;
-use crate::capture::Interface;
-use crate::observation::{Flow, Route, Space};
-use crate::trail::Handoff;
-use crate::{Cause, Step, StepKind, narrate};
+use crate::capture::{Handoff, Leg, narrate};
+use crate::context::Interface;
+use crate::observer::{Flow, Route, Space};
+use crate::report::{Cause, Step, StepKind};
 
 /// Reports a host whose route to a container does not use host access.
 pub(crate) fn bypassed(leg: &Leg<'_>) -> Option<Step> {

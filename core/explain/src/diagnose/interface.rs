@@ -1,14 +1,15 @@
 //! Interfaces that are missing, down or misconfigured.
 
+use model::Family;
 use model::view::EndpointView;
 use plan::overlay::{BRIDGE, GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
 
-use super::Leg;
-use crate::capture::Interface;
+use crate::capture::{Handoff, Leg};
+use crate::context::Interface;
+use crate::diagnose::address;
 use crate::inventory::{PathEnd, Site};
-use crate::observation::Space;
-use crate::trail::Handoff;
-use crate::{Cause, Family, Step, StepKind, address};
+use crate::observer::Space;
+use crate::report::{Cause, Step, StepKind};
 
 /// The most interfaces that are stacked on each other, such as macvlan, VLAN, VLAN and bond.
 const MAX_DEPTH: usize = 6;
@@ -107,7 +108,7 @@ fn of_endpoint(leg: &Leg<'_>, end: &PathEnd<'_>, endpoint: &EndpointView) -> Opt
         };
         let step = Step::failed(StepKind::Interface, Cause::InterfaceMissing, cx.place(site), summary);
         let parent = cx.inventory.network(&endpoint.network_id).filter(|_| site.host == cx.inventory.this);
-        return Some(match parent.and_then(|network| crate::known::parent_fix(cx, &[&network.parent])) {
+        return Some(match parent.and_then(|network| crate::lookup::known::parent_fix(cx, &[&network.parent])) {
             Some(hint) => step.note("Its parent interface is unusable").with_fix(hint),
             None => step.defer_to_check(fix),
         });
@@ -186,7 +187,7 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
 fn with_parent_fix(leg: &Leg<'_>, stack: &[Interface<'_>], step: Step) -> Step {
     let this = leg.cx.this_host();
     let names = Vec::from_iter(stack.iter().filter(|at| *at.site == this).map(|at| at.link.name.as_str()));
-    match crate::known::parent_fix(leg.cx, &names) {
+    match crate::lookup::known::parent_fix(leg.cx, &names) {
         Some(fix) => step.with_fix(fix),
         None => step,
     }

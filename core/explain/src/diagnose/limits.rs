@@ -5,8 +5,8 @@
 
 use model::option::{EGRESS_RATE, INGRESS_RATE};
 
-use super::Leg;
-use crate::{Cause, Step};
+use crate::capture::Leg;
+use crate::report::{Cause, Step};
 
 /// Adds the limits of both ends to `step`, if it only describes a symptom. They replace its fix if the packet was last
 /// seen in a limited container.

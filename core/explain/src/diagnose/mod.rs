@@ -3,6 +3,7 @@
 //! Each function examines one kind of evidence and returns the failing step, or `None` if that evidence shows nothing
 //! wrong. [`Leg::diagnose`] tries the conclusive kinds first.
 
+pub(crate) mod address;
 pub(crate) mod asymmetry;
 mod bridge;
 mod control;
@@ -15,9 +16,11 @@ mod interface;
 mod limits;
 mod neighbor;
 mod peering;
+pub(crate) mod ports;
 pub(crate) mod published;
 mod routed;
 mod routing;
+mod rule;
 mod socket;
 mod subnet;
 mod switch;
@@ -28,27 +31,11 @@ pub(crate) use firewall::{any as firewall_block, counted_on as counted_block};
 pub(crate) use forwarding::intercepted;
 pub(crate) use host::failed as failed_host;
 
-use crate::capture::{Hop, ProbeCapture};
-use crate::context::RequestContext;
-use crate::inventory::{PathEnd, Site};
-use crate::observation::{Flow, Traced};
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Step, StepKind, address, containers, lan, narrate, network_policy};
-
-/// One direction of a flow, in which the packet was lost.
-#[derive(Clone, Copy)]
-pub(crate) struct Leg<'a> {
-    pub(crate) cx: &'a RequestContext<'a>,
-    pub(crate) capture: &'a ProbeCapture,
-    pub(crate) direction: Direction,
-    pub(crate) from: &'a PathEnd<'a>,
-    pub(crate) to: &'a PathEnd<'a>,
-    /// The namespace that sent the packet, if it is watched.
-    pub(crate) origin: Option<&'a Site>,
-    /// The packet's addresses when it was sent.
-    pub(crate) flow: Flow,
-    pub(crate) trail: &'a [Hop<'a>],
-}
+use crate::capture::{Handoff, Hop, Leg, narrate};
+use crate::inventory::Site;
+use crate::lookup::lan;
+use crate::observer::Traced;
+use crate::{Cause, Direction, Step, StepKind, network_policy};
 
 /// Where the failing step belongs.
 pub(crate) enum Loss {
@@ -90,7 +77,7 @@ impl Leg<'_> {
         let step = asymmetry::instead_of(self, step);
         let step = forwarding::mention_interception(self, step);
         let step = peering::instead_of(self, step);
-        let step = containers::instead_of(self, step);
+        let step = address::instead_of(self, step);
         let step = host::instead_of(self, step).notes(forwarding::context(self));
         let step = limits::mention(self, step);
         // Examining the destination can show that it is the reply that fails.
@@ -116,7 +103,7 @@ impl Leg<'_> {
             return Some(step);
         }
 
-        if let Some(step) = network_policy::dropped(self).or_else(|| lan::ports::closed(self)) {
+        if let Some(step) = network_policy::dropped(self).or_else(|| ports::on_lan::closed(self)) {
             return Some(step);
         }
         let blocked = firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction);

@@ -4,13 +4,13 @@ use std::net::IpAddr;
 
 use model::MacAddr;
 
-use super::{Leg, bridge, control, firewall, forwarding, host_access, routing, subnet, switch, vlan};
-use crate::capture::{Hop, Interface};
+use super::{bridge, control, firewall, forwarding, host_access, routing, subnet, switch, vlan};
+use crate::capture::{Handoff, Hop, Leg, narrate, trail};
+use crate::context::Interface;
 use crate::inventory::Site;
-use crate::observation::{Class, Route, Space, Traced};
-use crate::query::{Action, Outcome};
-use crate::trail::{self, Handoff};
-use crate::{Cause, Step, StepKind, known, narrate, step};
+use crate::lookup::known;
+use crate::observer::{Action, Class, Outcome, Route, Space, Traced};
+use crate::report::{Cause, Step, StepKind, step};
 
 /// Returns the routing decisions on the trail that used a neighbor's MAC address, the latest first.
 fn handoffs<'a>(leg: &Leg<'a>) -> impl Iterator<Item = (usize, Handoff<'a>)> {

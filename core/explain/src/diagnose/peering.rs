@@ -2,8 +2,8 @@
 
 use model::{Driver, Resolution};
 
-use super::Leg;
-use crate::{Cause, Step};
+use crate::capture::Leg;
+use crate::report::{Cause, Step};
 
 /// Replaces the advice for a LAN if `symptom` is the silence of an address beyond such a tunnel.
 pub(super) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {

@@ -5,15 +5,13 @@ use std::net::SocketAddr;
 
 use model::{PortProtocol, Runtime};
 
-use super::{Leg, forwarding, interface, routing};
-use crate::capture::Interface;
-use crate::containers::Found;
-use crate::inventory::Site;
-use crate::observation::{Flow, Route, Space};
-use crate::runtime::{NetworkMode, Selector};
-use crate::trail::Handoff;
-use crate::url::Url;
-use crate::{Cause, Direction, Protocol, Status, Step, StepKind, containers, lan, narrate, trail};
+use super::{forwarding, interface, routing};
+use crate::capture::{Handoff, Leg, narrate, trail};
+use crate::context::Interface;
+use crate::inventory::{Found, Site};
+use crate::lookup::{containers, lan};
+use crate::observer::{Flow, NetworkMode, Route, Selector, Space};
+use crate::{Cause, Direction, Protocol, Status, Step, StepKind, Url};
 
 /// The command that restores the firewall rules of root's Podman containers.
 pub(crate) const PODMAN_RELOAD: &str = "podman network reload --all";
@@ -64,7 +62,7 @@ fn only_reserved(leg: &Leg<'_>, host: &Site, asked: SocketAddr) -> Option<Step> 
 
     let direct = SocketAddr::new(endpoint.ips().next()?, port);
     let fix = match &cx.url {
-        Some(url) => format!("Open {} instead", Url { host: lan::names::host_of(endpoint)?, ..url.clone() }),
+        Some(url) => format!("Open {} instead", Url { host: lan::host_of(endpoint)?, ..url.clone() }),
         None => format!("Connect to {direct} instead"),
     };
     let fix = lan::advise(cx, leg.from, direct, fix);

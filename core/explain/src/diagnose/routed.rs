@@ -5,13 +5,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use plan::routed::Uplink;
 
-use super::{Leg, control, interface, neighbor, switch};
-use crate::capture::Interface;
+use super::{control, interface, neighbor, switch};
+use crate::capture::{Handoff, Leg};
+use crate::context::Interface;
 use crate::inventory::{PathEnd, Site};
-use crate::observation::Route;
-use crate::query::{Action, Answer};
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Place, Step, StepKind};
+use crate::observer::{Action, Answer, Route};
+use crate::report::{Cause, Direction, Place, Step, StepKind};
 
 /// A container's address on a routed network, and the host's route from there to one peer.
 struct Routed<'a> {

@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::view::{EndpointView, NetworkView};
 
-use super::{Leg, asymmetry, firewall, forwarding, interface, neighbor, published, socket};
-use crate::capture::{Hop, Interface};
+use super::{asymmetry, firewall, forwarding, interface, neighbor, published, socket};
+use crate::capture::{Handoff, Hop, Leg, narrate, trail};
+use crate::context::Interface;
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Route, Space, Traced};
-use crate::query::Action;
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Step, StepKind, lan, narrate, trail};
+use crate::lookup::lan;
+use crate::observer::{Action, Class, Flow, Route, Space, Traced};
+use crate::report::{Cause, Direction, Step, StepKind};
 
 /// Reports a route that leads elsewhere although the destination is on one of the sender's own subnets.
 pub(super) fn detour(leg: &Leg<'_>) -> Option<Step> {

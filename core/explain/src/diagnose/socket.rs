@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 
 use model::PortProtocol;
 
-use super::{Leg, Loss, control, firewall};
-use crate::capture::Hop;
-use crate::containers::ports::{self, Closed};
+use super::{Loss, control, firewall};
+use crate::capture::{Hop, Leg};
+use crate::diagnose::ports;
+use crate::diagnose::ports::Closed;
 use crate::inventory::{PathEnd, Site};
-use crate::observation::{Class, Flow, IcmpError, Space};
-use crate::{Cause, Direction, Protocol, Status, Step, StepKind, step};
+use crate::observer::{Class, Flow, IcmpError, Space};
+use crate::report::step;
+use crate::{Cause, Direction, Protocol, Status, Step, StepKind};
 
 /// The most listening sockets that a step lists as evidence.
 const MAX_LISTED: usize = 8;

@@ -1,11 +1,11 @@
 //! Addresses outside the LAN's subnet, for which a healthy gateway, bridge or host would otherwise get the blame.
 
 use ipnet::IpNet;
+use model::Family;
 
-use super::Leg;
-use crate::observation::Space;
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Family, Step, StepKind, step};
+use crate::capture::{Handoff, Leg};
+use crate::observer::Space;
+use crate::report::{Cause, Direction, Step, StepKind, step};
 
 /// Reports a container on a LAN that sends a request to its router, although the address exists only on a host.
 pub(super) fn sent_to_router(leg: &Leg<'_>) -> Option<Step> {
@@ -17,7 +17,7 @@ pub(super) fn sent_to_router(leg: &Leg<'_>) -> Option<Step> {
     let parent = leg.capture.lower(leg.capture.guard_uplink(taken.at).unwrap_or(taken.at))?;
     let owner = leg.capture.interfaces_in(receiver).find(|at| at.has(destination))?;
 
-    let is_on_lan = crate::lan::endpoint_at(cx, leg.from, taken.at.link.addresses.first()?.addr()).is_some();
+    let is_on_lan = crate::lookup::lan::endpoint_at(cx, leg.from, taken.at.link.addresses.first()?.addr()).is_some();
     let is_assigned = leg.to.endpoints.iter().any(|endpoint| endpoint.ips().any(|own| own == destination));
     let is_through_host = leg.capture.interfaces_in(parent.site).any(|at| at.has(router));
     let has_returned = leg.trail.iter().any(|hop| !hop.seen.outgoing);
@@ -61,7 +61,8 @@ pub(super) fn differs_from_parent(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Optio
     let network = cx.inventory.network(place.network_id.as_ref()?)?;
     let name = cx.name(handoff.at.site);
     let lan = step::list(subnets);
-    let is_leased = crate::lan::endpoints(cx).any(|it| it.lease.is_some() && it.ips().any(|address| address == own));
+    let is_leased =
+        crate::lookup::lan::endpoints(cx).any(|it| it.lease.is_some() && it.ips().any(|address| address == own));
     let fix = if is_leased {
         "Its lease is from the previous router. Wait a minute for a new one, and then run `trunkline check`".into()
     } else if network.settings.dhcp {

@@ -4,13 +4,14 @@ use std::net::IpAddr;
 
 use plan::overlay::DOCKER_BRIDGE;
 
-use super::{Leg, control, neighbor};
-use crate::capture::{Hop, Interface};
+use super::{control, neighbor};
+use crate::capture::{Handoff, Hop, Leg};
+use crate::context::Interface;
+use crate::diagnose::address;
 use crate::inventory::{PathEnd, Site};
-use crate::observation::{Class, IcmpError, Route};
-use crate::query::{Action, Answer};
-use crate::trail::Handoff;
-use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, lan};
+use crate::lookup::lan;
+use crate::observer::{Action, Answer, Class, IcmpError, Route};
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind};
 
 /// Examines why a packet that left a host was not seen again.
 pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {

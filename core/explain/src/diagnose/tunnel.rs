@@ -4,12 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::{HostId, MacAddr};
 
-use super::{Leg, bridge, firewall, interface, neighbor, routing, switch};
-use crate::capture::Hop;
+use super::{bridge, firewall, interface, neighbor, routing, switch};
+use crate::capture::{Hop, Leg};
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Space, Traced, Tunnel};
-use crate::query::Action;
-use crate::{Cause, Place, Protocol, Step, StepKind, known};
+use crate::lookup::known;
+use crate::observer::{Action, Class, Flow, Space, Traced, Tunnel};
+use crate::{Cause, Place, Protocol, Step, StepKind};
 
 const REPAIR: &str =
     "The daemon normally repairs this within seconds. If it does not, run `trunkline check` on that host";

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use model::{MacAddr, Subnet};
 
-use super::{Leg, subnet, switch};
-use crate::capture::Interface;
-use crate::query::Action;
-use crate::trail::Handoff;
-use crate::{Cause, Step, StepKind, step};
+use super::{subnet, switch};
+use crate::capture::{Handoff, Leg};
+use crate::context::Interface;
+use crate::observer::Action;
+use crate::report::{Cause, Step, StepKind, step};
 
 /// The maximum number of addresses to probe in addition to the path's own gateways and hosts.
 const MAX_NEIGHBORS: usize = 8;

@@ -1,22 +1,22 @@
 //! Tests one flow from a source to a destination, and returns its steps.
 
+mod loss;
+mod mtu;
+pub(crate) mod multicast;
 mod observe;
+pub(crate) mod processes;
+pub(crate) mod source;
 
 use std::net::{IpAddr, SocketAddr};
 
-pub(crate) use observe::{FIRST_WAIT_MS, to_trace};
-
-use crate::capture::{Hop, ProbeCapture};
+use self::loss::Sample;
+use crate::capture::{Handoff, Hop, Leg, ProbeCapture, narrate, trail};
 use crate::context::RequestContext;
-use crate::diagnose::{self, Leg, Loss, asymmetry, firewall_block};
+use crate::diagnose::{Loss, address, asymmetry, firewall_block};
 use crate::inventory::{PathEnd, Site};
-use crate::loss::{self, Sample};
-use crate::observation::{Class, Route, Space};
-use crate::query::Outcome;
-use crate::trail::{self, Handoff};
-use crate::{
-    Cause, Direction, Place, Protocol, Status, Step, StepKind, address, containers, lan, mtu, narrate, network_policy,
-};
+use crate::lookup::containers;
+use crate::observer::{Class, Outcome, Route, Space};
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, diagnose, network_policy};
 
 #[derive(Clone)]
 pub(crate) struct Path<'a> {
@@ -339,7 +339,7 @@ fn lost(leg: &Leg<'_>) -> Vec<Step> {
     if step.cause == Some(Cause::WrongNeighbor) {
         steps.retain(|earlier| earlier.kind != StepKind::Neighbor || earlier.place != step.place);
     }
-    steps.extend(lan::ports::mapping(leg));
+    steps.extend(diagnose::ports::on_lan::mapping(leg));
     steps.push(step);
     steps
 }

@@ -4,21 +4,16 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::Path;
-use crate::capture::{Hop, ProbeCapture};
-use crate::context::RequestContext;
+use crate::capture::{Hop, ProbeCapture, to_trace, trail};
+use crate::context::{FIRST_WAIT_MS, RequestContext};
 use crate::inventory::{PathEnd, Site};
-use crate::observation::{Class, Flow, Route, Space, Traced};
-use crate::query::{Action, Answer, Outcome};
-use crate::{containers, lan, trail};
+use crate::lookup::{containers, lan};
+use crate::observer::{Action, Answer, Class, Outcome, Route, Space, Traced};
 
-/// How long the first probe waits, in milliseconds. It allows for one retransmitted SYN.
-pub(crate) const FIRST_WAIT_MS: u32 = 1300;
 /// How long later probes wait. A router gives up on ARP and reports that after 3 seconds.
 const WAIT_MS: u32 = 3300;
 /// The most probes for one path. Each further one watches more namespaces, or traces the firewall.
 const MAX_ROUNDS: usize = 4;
-/// The most kinds of packets to trace through the firewall.
-const MAX_TRACED: usize = 12;
 
 impl<'a> Path<'a> {
     /// Probes until more observation would not help. Also returns whether an earlier probe failed.
@@ -144,59 +139,4 @@ fn solicitations(capture: &ProbeCapture) -> impl Iterator<Item = Hop<'_>> {
 
 fn saw_solicitation(capture: &ProbeCapture, site: &Site, target: IpAddr) -> bool {
     capture.hops_of(Class::Solicit(target)).any(|hop| hop.at.site == site)
-}
-
-/// Returns the packets that a failed attempt depended on: the probe, its tunnels and its neighbors.
-pub(crate) fn to_trace(cx: &RequestContext<'_>, capture: &ProbeCapture) -> Vec<Traced> {
-    let Flow { destination, .. } = capture.flow;
-    let mut all = vec![Traced::Probe(destination)];
-    all.extend(capture.hops_of(Class::Request).map(|hop| Traced::Probe(hop.seen.destination)));
-
-    let vteps: BTreeSet<IpAddr> = capture.states.keys().filter_map(|site| cx.inventory.vtep(&site.host)).collect();
-    for hop in capture.hops().filter(|hop| hop.seen.outgoing && hop.seen.class != Class::Encrypted) {
-        if hop.at.encrypts() {
-            let encrypted = capture.hops_of(Class::Encrypted).find(|hop| vteps.contains(&hop.seen.destination.ip()));
-            let port = encrypted.map_or(plan::wireguard::DEFAULT_PORT, |hop| hop.seen.destination.port());
-            all.extend(tunnels_between(&vteps, port, None));
-        } else if let Some((vni, port)) = hop.at.link.vxlan {
-            all.extend(tunnels_between(&vteps, port, Some(vni)));
-        }
-        if let Some(outer) = hop.seen.tunnel {
-            all.push(Traced::Tunnel { source: outer.source, destination: outer.destination, vni: Some(outer.vni) });
-        }
-    }
-
-    // A request that the sender's own firewall drops is never seen, so trace each container's next hop in any case.
-    for site in capture.states.keys().filter(|site| site.space.is_container()) {
-        if let Some(Route::Via { gateway, .. }) = cx.route_to(site, destination.ip()) {
-            all.push(Traced::Neighbor(gateway.unwrap_or(destination.ip())));
-        }
-    }
-    for hop in capture.hops() {
-        if let Class::Solicit(target) = hop.seen.class
-            && hop.seen.outgoing
-            && hop.at.has(hop.seen.source.ip())
-        {
-            all.push(Traced::Neighbor(target));
-        }
-    }
-
-    let mut distinct = Vec::new();
-    for traced in all {
-        if distinct.len() < MAX_TRACED && !distinct.contains(&traced) {
-            distinct.push(traced);
-        }
-    }
-    distinct
-}
-
-/// Returns the tunnels from each of `vteps` to each of the others.
-fn tunnels_between(vteps: &BTreeSet<IpAddr>, port: u16, vni: Option<u32>) -> Vec<Traced> {
-    let mut tunnels = Vec::new();
-    for &source in vteps {
-        for &to in vteps.iter().filter(|to| **to != source) {
-            tunnels.push(Traced::Tunnel { source, destination: (to, port).into(), vni });
-        }
-    }
-    tunnels
 }

@@ -52,7 +52,8 @@ fn every_cause_is_expected() {
     let expected = recorded.filter_map(|step| step.cause).chain(varied);
     let expected: BTreeSet<String> = expected.map(|cause| format!("{cause:?}")).collect();
 
-    let declarations = include_str!("../../src/cause.rs").lines().filter_map(|line| line.trim().strip_suffix(','));
+    let declarations =
+        include_str!("../../src/report/cause.rs").lines().filter_map(|line| line.trim().strip_suffix(','));
     let mut causes: Vec<&str> = declarations.filter(|name| name.chars().all(char::is_alphabetic)).collect();
     // Only a newer version gives this one.
     assert_eq!(causes.pop(), Some("Unknown"));
