@@ -17,6 +17,15 @@ const DAEMON: &str = "dockerd";
 /// The processes that are in Docker's mount namespace, by `comm`. A shim outlives `dockerd` while its container runs.
 const PROGRAMS: [&str; 2] = [DAEMON, "containerd-shim"];
 
+/// Returns whether Docker may be asked through its API `socket`, which is only while it is running.
+///
+/// systemd listens on the socket of a Docker that was stopped on purpose, and starts it for any connection. Running
+/// containers prove nothing, because `live-restore` lets them outlast it.
+pub fn may_be_asked(socket: &Path) -> bool {
+    // By default, dockerd keeps `docker.pid` next to its socket. Ubuntu's snap has it elsewhere.
+    socket.with_extension("pid").exists() || daemons().is_ok_and(|found| !found.is_empty())
+}
+
 /// Returns the IDs of this host's `dockerd` processes, of which there is normally one.
 ///
 /// # Errors

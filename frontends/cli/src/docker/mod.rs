@@ -60,7 +60,8 @@ struct Component {
 impl Docker {
     /// Connects to the Docker at `socket`, without starting it.
     pub(crate) fn open(socket: &Path) -> Result<Self, Unavailable> {
-        if starts_on_demand() {
+        // Without systemd's socket, trying is harmless, and tells a stopped Docker from another program at that path.
+        if !kernel::docker::may_be_asked(socket) && has_socket_unit() {
             return Err(Unavailable::OnDemand);
         }
 
@@ -137,8 +138,8 @@ pub(crate) fn failed(operation: &str) -> impl FnOnce(io::Error) -> Error {
     }
 }
 
-fn starts_on_demand() -> bool {
-    let arguments = ["is-active", "docker.socket", "docker.service"];
-    let states = kernel::child::output(Command::new("systemctl").args(arguments), &[], kernel::child::TIMEOUT);
-    states.is_ok_and(|states| states.stdout == b"active\ninactive\n")
+fn has_socket_unit() -> bool {
+    let arguments = ["is-active", "docker.socket"];
+    let state = kernel::child::output(Command::new("systemctl").args(arguments), &[], kernel::child::TIMEOUT);
+    state.is_ok_and(|state| state.stdout == b"active\n")
 }

@@ -189,7 +189,7 @@ impl Observer for Cluster<'_> {
 
     fn is_docker_stopped(&self) -> bool {
         let socket = self.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_deref());
-        socket.is_some_and(|socket| !crate::runtimes::docker::is_running(socket))
+        socket.is_some_and(|socket| !kernel::docker::may_be_asked(socket))
     }
 
     fn exposed(&self) -> Option<ExposeReport> {

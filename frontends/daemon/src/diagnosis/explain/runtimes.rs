@@ -10,8 +10,7 @@ use model::Runtime;
 
 use super::namespaces::Namespaces;
 use crate::app::App;
-use crate::runtimes::docker::describe::Described;
-use crate::runtimes::docker::{self, describe};
+use crate::runtimes::docker::describe::{self, Described};
 use crate::system::process;
 
 /// Returns the containers that `selector` matches. Fails if there are none, but a runtime could not be asked.
@@ -49,7 +48,7 @@ fn find(app: &App, selector: &Selector) -> Result<Vec<Described>, Silence> {
         if matches!(selector, Selector::Id(owner, _) if *owner != runtime) {
             continue;
         }
-        match ask(app, runtime, socket, selector) {
+        match ask(runtime, socket, selector) {
             Ok(containers) => found.extend(containers),
             Err(silence) => silences.push(silence),
         }
@@ -62,13 +61,13 @@ fn find(app: &App, selector: &Selector) -> Result<Vec<Described>, Silence> {
 }
 
 /// Asks one runtime. One that is not installed has no containers.
-fn ask(app: &App, runtime: Runtime, socket: &Path, selector: &Selector) -> Result<Vec<Described>, Silence> {
+fn ask(runtime: Runtime, socket: &Path, selector: &Selector) -> Result<Vec<Described>, Silence> {
     if !socket.exists() {
         // Podman has no daemon, so its containers run without its socket.
         let may_have_containers = runtime == Runtime::Podman && process::is_on_path("podman");
         return if may_have_containers { Err(Silence::SocketOff(runtime)) } else { Ok(Vec::new()) };
     }
-    if runtime == Runtime::Docker && app.engine.bound_containers().is_empty() && !docker::is_running(socket) {
+    if runtime == Runtime::Docker && !kernel::docker::may_be_asked(socket) {
         return Err(Silence::SocketOff(runtime));
     }
 

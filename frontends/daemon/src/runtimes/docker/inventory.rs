@@ -81,10 +81,10 @@ impl Inventory {
         &self.queued
     }
 
-    /// Returns whether the runtime can be asked. With socket activation, connecting would start a stopped Docker.
+    /// Returns whether the runtime can be asked.
     pub(crate) fn is_running(&self) -> bool {
         let socket = &self.client.socket;
-        socket.exists() && (self.runtime != Runtime::Docker || super::is_running(socket))
+        socket.exists() && (self.runtime != Runtime::Docker || kernel::docker::may_be_asked(socket))
     }
 
     /// Reads all containers once.

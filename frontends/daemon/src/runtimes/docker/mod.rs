@@ -79,15 +79,9 @@ fn handle(
     }
 }
 
-/// Returns whether Docker is running. Connecting to its `socket` would start it if it is not.
-pub(crate) fn is_running(socket: &Path) -> bool {
-    // By default, dockerd keeps `docker.pid` next to its socket. Ubuntu's snap has it elsewhere.
-    socket.with_extension("pid").exists() || kernel::docker::daemons().is_ok_and(|found| !found.is_empty())
-}
-
 /// Returns the names of Docker's networks that use a Trunkline driver, by ID, or `None` if Docker does not respond.
 pub(crate) fn plugin_networks(socket: &Path) -> Option<BTreeMap<String, objects::NetworkSummary>> {
-    if !is_running(socket) {
+    if !kernel::docker::may_be_asked(socket) {
         return None;
     }
 

@@ -77,14 +77,16 @@ struct Work {
 
 impl Work {
     fn new(names: Arc<DockerNames>) -> Self {
-        let should_connect = !names.engine.bound_containers().is_empty()
+        let has_containers = !names.engine.bound_containers().is_empty()
             || !names.failed_starts.ids().is_empty()
-            || !names.starts.is_empty()
-            || (!names.engine.bound_networks().is_empty() && super::is_running(&names.client.socket));
+            || !names.starts.is_empty();
+        let is_used = has_containers || !names.engine.bound_networks().is_empty();
+        // A Docker that starts later announces itself with a call to a plugin.
+        let should_connect = is_used && kernel::docker::may_be_asked(&names.client.socket);
 
         // The DNS server replaces its directory as soon as it connects.
         let mut directory = Directory::default();
-        if should_connect {
+        if has_containers || should_connect {
             directory.update_from_files(&names);
         }
 
@@ -202,7 +204,7 @@ impl Work {
         let endpoints = self.names.engine.bound_containers();
         if endpoints.values().any(|bound| bound.container.id.is_none() || !bound.is_identified) {
             // Wait before reconnecting, in case Docker closes every connection.
-            self.should_connect = true;
+            self.should_connect = kernel::docker::may_be_asked(&self.names.client.socket);
             return Err(io::Error::new(io::ErrorKind::NotConnected, "not connected to Docker"));
         }
         Ok(())
