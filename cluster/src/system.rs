@@ -1,12 +1,13 @@
 //! The clock, randomness, files and threads.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
+use kernel::file::{self, Options};
 use model::Timestamp;
 
 use crate::error::{Error, Result};
@@ -52,24 +53,8 @@ pub(crate) fn write_file(path: &Path, contents: &[u8], group: Option<u32>) -> Re
     if has_group && fs::read(path).is_ok_and(|current| current == contents) {
         return Ok(());
     }
-    replace_file(path, contents, group).map_err(Error::io("write", path))
-}
-
-fn replace_file(path: &Path, contents: &[u8], group: Option<u32>) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    if group.is_some() {
-        fchown(&file, None, group)?;
-        file.set_permissions(Permissions::from_mode(0o640))?;
-    }
-
-    file.write_all(contents)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-    if let Some(directory) = path.parent() {
-        File::open(directory)?.sync_all()?;
-    }
-    Ok(())
+    let mode = if group.is_some() { 0o640 } else { 0o600 };
+    file::replace(path, contents, Options { mode, group, ..Options::PRIVATE }).map_err(Error::io("write", path))
 }
 
 /// Creates a directory if it is missing, and sets its mode.

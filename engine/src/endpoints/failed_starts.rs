@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
+use kernel::file::{self, Options};
 use model::view::Finding;
 use model::{Container, FindingCode, Name, Runtime, Subject, split_hint};
 use serde::{Deserialize, Serialize};
@@ -98,7 +99,8 @@ impl FailedStarts {
         let Ok(files) = fs::read_dir(&self.directory) else { return Vec::new() };
 
         let mut records = Vec::new();
-        for file in files.flatten() {
+        // A hidden file is one that is being written.
+        for file in files.flatten().filter(|file| !file.file_name().as_encoded_bytes().starts_with(b".")) {
             let Ok(contents) = fs::read(file.path()) else { continue };
             if let Ok(record) = serde_json::from_slice(&contents) {
                 records.push(record);
@@ -128,9 +130,7 @@ impl FailedStarts {
         }
 
         fs::create_dir_all(&self.directory)?;
-        let temporary = self.directory.with_file_name(format!("{}.new", record.id));
-        fs::write(&temporary, contents)?;
-        fs::rename(temporary, path)
+        file::replace(&path, &contents, Options::UNSYNCED)
     }
 }
 

@@ -1,12 +1,12 @@
 //! On-disk cache of DNS records, which lets the server start while the daemon is down.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kernel::file::{self, Options};
 use model::dns::DnsEndpoint;
 
 use crate::Error;
@@ -60,7 +60,8 @@ impl RecordCache {
         }
 
         let failed = |path: &Path, source| Error::Io { operation: "write", path: path.into(), source };
-        replace_file(&self.path, &text).map_err(|source| failed(&self.path, source))?;
+        // The records include networks that local users cannot otherwise list.
+        file::replace(&self.path, &text, Options::PRIVATE).map_err(|source| failed(&self.path, source))?;
 
         let mut owners = service.mdns.owners();
         owners.retain(|_, labels| !labels.is_empty());
@@ -68,7 +69,7 @@ impl RecordCache {
             return Ok(());
         }
         let text = serde_json::to_vec(&owners).unwrap_or_default();
-        replace_file(&self.owners_path, &text).map_err(|source| failed(&self.owners_path, source))
+        file::replace(&self.owners_path, &text, Options::PRIVATE).map_err(|source| failed(&self.owners_path, source))
     }
 
     /// Rewrites the cache file whenever the records change. Never returns.
@@ -87,14 +88,4 @@ impl RecordCache {
             tokio::time::sleep(WRITE_INTERVAL).await;
         }
     }
-}
-
-fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    let mut file = File::create(&temp_path)?;
-    // The records include networks that local users cannot otherwise list.
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    file.write_all(contents)?;
-    file.sync_all()?;
-    fs::rename(&temp_path, path)
 }

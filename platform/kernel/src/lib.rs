@@ -14,6 +14,7 @@ mod event;
 pub mod fake;
 #[cfg(any(test, feature = "fake"))]
 pub mod faulty;
+pub mod file;
 pub mod flows;
 mod forwarding;
 mod hardware;

@@ -1,10 +1,8 @@
 //! This host's private key. It has a file of its own, so that no export or backup of a store contains it.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::{fs, io};
 
+use kernel::file::{self, Options};
 use model::{HostId, Timestamp};
 use plan::wireguard::{PrivateKey, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -65,7 +63,7 @@ impl HostKey {
         let host = cx.this_host.id.clone();
         let private_key = record::encode_key(self.private.expose());
         let contents = schema::json(&KeyFile { host, private_key, created: self.created, reused: self.is_reused });
-        replace_private_file(path, &contents).map_err(Error::file("write", path))
+        file::replace(path, &contents, Options::PRIVATE).map_err(Error::file("write", path))
     }
 
     pub(super) fn delete(cx: &Context) -> Result<(), Error> {
@@ -80,12 +78,4 @@ impl HostKey {
     pub(super) fn is_due(&self) -> bool {
         self.is_reused || system::now().0.abs_diff(self.created.0) > MAX_AGE_MS
     }
-}
-
-fn replace_private_file(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(contents)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)
 }

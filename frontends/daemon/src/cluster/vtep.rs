@@ -4,11 +4,11 @@
 //! changes only when another address has taken its place. A missing address is no such evidence, because a VPN or a
 //! DHCP server can be late, so the daemon then starts with the saved one.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
+use std::{fs, io};
 
+use kernel::file::{self, Options};
 use kernel::{HostAddress, Kernel};
 use serde::{Deserialize, Serialize};
 
@@ -69,15 +69,7 @@ impl Address {
 
     /// Replaces the saved address atomically and durably.
     fn save(&self, state_dir: &Path, origin: &str) -> io::Result<()> {
-        let path = state_dir.join(FILE);
-        let temporary = path.with_extension("new");
-        let mut file = File::create(&temporary)?;
-        let json = serde_json::to_vec(&(origin, self))?;
-        file.write_all(&json)?;
-        file.sync_all()?;
-
-        fs::rename(temporary, path)?;
-        File::open(state_dir)?.sync_all()
+        file::replace(&state_dir.join(FILE), &serde_json::to_vec(&(origin, self))?, Options::PRIVATE)
     }
 
     /// Returns this address if it is still assigned, or else the one that replaced it on its interface.

@@ -3,11 +3,10 @@
 //! Unlike a symlink, a copy does not show who made it. [`LIST`] therefore has the checksum and the path of each one, in
 //! the format of `sha256sum`. `packaging/hooks` also reads it, to replace or remove the copies with the package.
 
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::{fs, io};
 
+use kernel::file::{self, Options};
 use sha2::{Digest, Sha256};
 
 use super::paths::Root;
@@ -16,15 +15,7 @@ pub(super) const LIST: &str = "/etc/trunkline/cni-copies";
 
 /// Copies the program `original` to `destination`. A runtime that starts it meanwhile gets the old or the new version.
 pub(super) fn write(original: &Path, destination: &Path) -> io::Result<()> {
-    let temporary = destination.with_file_name(".trunkline-copy.new");
-    let copied = fs::copy(original, &temporary)
-        .and_then(|_| fs::set_permissions(&temporary, Permissions::from_mode(0o755)))
-        .and_then(|()| fs::File::open(&temporary)?.sync_all())
-        .and_then(|()| fs::rename(&temporary, destination));
-    if copied.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    copied
+    file::replace(destination, &fs::read(original)?, Options { mode: 0o755, ..Options::PRIVATE })
 }
 
 /// Returns whether the file at `path` is a copy that [`remember`] has listed, and that has not been replaced since.
@@ -73,7 +64,6 @@ fn update_list(root: &Root, path: &Path, new_entry: Option<String>) -> io::Resul
         fs::create_dir_all(directory)?;
     }
     // The hooks read the old list while they run this command for each of its entries.
-    let temporary = list.with_extension("new");
-    fs::write(&temporary, entries.join("\n") + "\n")?;
-    fs::rename(temporary, list)
+    let contents = entries.join("\n") + "\n";
+    file::replace(&list, contents.as_bytes(), Options { mode: 0o644, ..Options::PRIVATE })
 }

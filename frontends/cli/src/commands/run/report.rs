@@ -1,12 +1,13 @@
 //! Reports a command's exit code to the daemon, using a file as a fallback while the daemon is down.
 
-use std::fs::{DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use api::{Client, ClientError, call};
+use kernel::file::{self, Options};
 use model::request::ExitReport;
 use model::view::SandboxView;
 
@@ -46,8 +47,5 @@ fn write(path: &Path, code: u8) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
 
-    let temp_path = path.with_extension("new");
-    let mut file = File::options().create(true).write(true).truncate(true).mode(0o600).open(&temp_path)?;
-    file.write_all(format!("{code}\n").as_bytes())?;
-    std::fs::rename(temp_path, path)
+    file::replace(path, format!("{code}\n").as_bytes(), Options::UNSYNCED)
 }

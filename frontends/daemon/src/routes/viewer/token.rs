@@ -1,14 +1,13 @@
 //! The viewer token, a random secret in the state directory.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use api::ViewerToken;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use kernel::file::{self, Options};
 use model::ErrorCode;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
@@ -42,16 +41,8 @@ fn create(path: &Path) -> io::Result<String> {
     getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
     let token = random.map(|byte| format!("{byte:02x}")).concat();
 
-    let temporary = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(token.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-
     // A power loss must not bring back a revoked token.
-    if let Some(directory) = path.parent() {
-        File::open(directory)?.sync_all()?;
-    }
+    file::replace(path, token.as_bytes(), Options::PRIVATE)?;
     Ok(token)
 }
 

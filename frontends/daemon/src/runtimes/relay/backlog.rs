@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use api::heartbeat::Monitor;
+use kernel::file::{self, Options};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -191,9 +192,7 @@ fn write(path: &Path, calls: &[Call]) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
-    let temporary = path.with_extension("new");
-    fs::write(&temporary, serde_json::to_vec(calls)?)?;
-    fs::rename(temporary, path)
+    file::replace(path, &serde_json::to_vec(calls)?, Options::UNSYNCED)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Keeps what an unfinished migration needs in the state directory, so that it survives a crash or a reboot.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use kernel::file::{self, Options};
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
@@ -64,21 +65,13 @@ impl Journal {
     /// Writes `migration` to the disk. A crash leaves either the earlier file or the new one.
     pub(super) fn save(&self, migration: &Migration) -> Result<(), Error> {
         let path = self.path(&migration.definition.name);
-        self.replace(&path, migration).map_err(failed("write", &path))
+        let contents = serde_json::to_vec_pretty(migration).map_err(|error| failed("write", &path)(error.into()))?;
+        file::replace(&path, &contents, Options { mode: 0o644, ..Options::PRIVATE }).map_err(failed("write", &path))
     }
 
     pub(super) fn remove(&self, network: &str) -> Result<(), Error> {
         let path = self.path(network);
         fs::remove_file(&path).map_err(failed("remove", &path))
-    }
-
-    fn replace(&self, path: &Path, migration: &Migration) -> io::Result<()> {
-        let temporary = path.with_extension("new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec_pretty(migration)?)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(&self.directory)?.sync_all()
     }
 
     fn path(&self, network: &str) -> PathBuf {
