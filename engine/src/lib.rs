@@ -46,7 +46,7 @@ mod system;
 mod testing;
 mod views;
 
-pub use api::Engine;
+pub use api::{Engine, Runtimes};
 pub use cluster::delegation::commit_for;
 pub use cluster::epoch::epoch_keys::{check_store_format, promote_store};
 pub use cluster::hosts::eviction::{announce_removal, isolate_host, record_owners, unregister_host};

@@ -501,8 +501,8 @@ mod tests {
             options: [("parent".into(), "eth0".into())].into(),
             ..Default::default()
         };
-        host.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
-        host.engine.create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
+        host.engine.runtimes().bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
+        host.engine.runtimes().create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
         let mut registry = cx.registry.lock();
         let handoff = registry.runtimes.handoffs.values().next().unwrap().clone();
         if has_rebooted {
@@ -518,7 +518,7 @@ mod tests {
         let host = TestHost::new();
         let endpoint = host.attach_docker(&host.network("overlay", "n", &[]));
         assert_eq!(host.namespaces(), 1);
-        host.engine.delete_endpoint(&endpoint).unwrap();
+        host.engine.runtimes().delete_endpoint(&endpoint).unwrap();
         assert_eq!(host.namespaces(), 0);
     }
 
@@ -543,7 +543,7 @@ mod tests {
         let id = cx.registry.lock().runtimes.handoffs.keys().next().unwrap().clone();
         cx.kernel.apply(&Netns::Host, LinkTag::of(id.as_str()), &[Op::SetMtu(1300)]).unwrap();
 
-        host.engine.join_endpoint(&endpoint, Path::new("/run/netns/absent")).unwrap();
+        host.engine.runtimes().join_endpoint(&endpoint, Path::new("/run/netns/absent")).unwrap();
         assert_eq!(links::staged_link(cx, &id).unwrap().unwrap().mtu, 1400);
     }
 

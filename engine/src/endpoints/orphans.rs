@@ -368,7 +368,7 @@ mod tests {
         let mut host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let endpoint = host.attach_docker(&network);
-        host.engine.join_endpoint(&endpoint, Path::new("/run/netns/other")).unwrap();
+        host.engine.runtimes().join_endpoint(&endpoint, Path::new("/run/netns/other")).unwrap();
         assert!(audit_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
         host.lose_store();
         let findings = audit_host(&host.engine.cx, &host.engine.managers).unwrap();

@@ -357,7 +357,7 @@ mod tests {
         for has_bpf in [true, false] {
             let host = start_host(has_bpf);
             let endpoint = host.attach_docker(&host.network("overlay", "n", &[]));
-            host.engine.join_endpoint(&endpoint, Path::new("/run/netns/a")).unwrap();
+            host.engine.runtimes().join_endpoint(&endpoint, Path::new("/run/netns/a")).unwrap();
             assert_eq!(offloads(&host, &Netns::Host), [has_bpf]);
         }
     }
@@ -387,8 +387,8 @@ mod tests {
         let id = "d".repeat(64);
         let spec = model::NetworkSpec { driver: "overlay".into(), ..Default::default() };
         let binding = crate::RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
-        host.engine.bind_network(&binding).unwrap();
-        let created = host.engine.create_endpoint(&id, &id, &crate::RuntimeEndpoint::default());
+        host.engine.runtimes().bind_network(&binding).unwrap();
+        let created = host.engine.runtimes().create_endpoint(&id, &id, &crate::RuntimeEndpoint::default());
         assert_eq!(created.unwrap_err().code(), ErrorCode::Unsupported);
         assert!(host.engine.endpoints().is_empty());
     }

@@ -113,8 +113,8 @@ impl TestHost {
         let [id, endpoint] = ["d", "e"].map(|digit| digit.repeat(64));
         let spec = NetworkSpec { driver: network.settings.driver.kind().to_string(), ..NetworkSpec::default() };
         let request = RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
-        self.engine.bind_network(&request).unwrap();
-        self.engine.create_endpoint(&id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+        self.engine.runtimes().bind_network(&request).unwrap();
+        self.engine.runtimes().create_endpoint(&id, &endpoint, &RuntimeEndpoint::default()).unwrap();
         endpoint
     }
 

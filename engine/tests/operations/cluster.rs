@@ -247,12 +247,12 @@ fn prune_keeps_network_bound_by_remote_runtime() {
     let id = "d".repeat(64);
     let network = spec("overlay", "", &["10.9.0.0/24"], &[]);
     let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
-    b.bind_network(&binding).unwrap();
+    b.runtimes().bind_network(&binding).unwrap();
     let pruned = a.prune_networks().unwrap();
     assert!(pruned.removed.is_empty(), "{pruned:?}");
     assert!(pruned.kept[0].contains("Docker network on host host"), "{pruned:?}");
     assert_error(&a.remove_network("n").unwrap_err(), ErrorCode::NetworkInUse, &["--force"]);
-    b.unbind_network(&id).unwrap();
+    b.runtimes().unbind_network(&id).unwrap();
     assert_eq!(a.prune_networks().unwrap().removed, ["n"]);
 }
 
@@ -270,11 +270,11 @@ fn join_recreates_deleted_parent() {
     let binding =
         RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
     let engine = b.engine();
-    engine.bind_network(&binding).unwrap();
+    engine.runtimes().bind_network(&binding).unwrap();
     let endpoint = "e".repeat(64);
-    engine.create_endpoint(&binding.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+    engine.runtimes().create_endpoint(&binding.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
     b.kernel.remove_host_link("eth0.20");
-    engine.join_endpoint(&endpoint, "/run/netns/absent".as_ref()).unwrap();
+    engine.runtimes().join_endpoint(&endpoint, "/run/netns/absent".as_ref()).unwrap();
     assert!(b.host_links().iter().any(|link| link == "eth0.20"));
 }
 

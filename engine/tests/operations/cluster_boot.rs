@@ -116,18 +116,18 @@ fn docker_container_gets_its_address_without_the_store() {
         cluster.overlay("n", subnets, &[]);
         let spec = spec("overlay", "", subnets, &[]);
         let binding = RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec };
-        host.engine().bind_network(&binding).unwrap();
+        host.engine().runtimes().bind_network(&binding).unwrap();
         let start = |id: &str| {
-            let addr = has_ipam_driver.then(|| host.engine().request_address(&pool, None, false).unwrap());
+            let addr = has_ipam_driver.then(|| host.engine().runtimes().request_address(&pool, None, false).unwrap());
             let request = RuntimeEndpoint { addr: addr.map(|a| a.to_string().parse().unwrap()), ..Default::default() };
-            let address = host.engine().create_endpoint(NETWORK, id, &request).unwrap().addr.unwrap();
-            host.engine().join_endpoint(id, Path::new("/run/netns/absent")).unwrap();
+            let address = host.engine().runtimes().create_endpoint(NETWORK, id, &request).unwrap().addr.unwrap();
+            host.engine().runtimes().join_endpoint(id, Path::new("/run/netns/absent")).unwrap();
             address
         };
         let stop = |id: &str, address: ipnet::Ipv4Net| {
-            host.engine().delete_endpoint(id).unwrap();
+            host.engine().runtimes().delete_endpoint(id).unwrap();
             if has_ipam_driver {
-                host.engine().release_address(&pool, address.addr().into()).unwrap();
+                host.engine().runtimes().release_address(&pool, address.addr().into()).unwrap();
             }
         };
         let job = start("job");
@@ -159,12 +159,15 @@ fn docker_container_keeps_its_address_if_the_store_stopped_first() {
         let host = &cluster.hosts[0];
         cluster.overlay("n", subnets, &[]);
         let spec = spec("overlay", "", subnets, &[]);
-        host.engine().bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec }).unwrap();
+        host.engine()
+            .runtimes()
+            .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec })
+            .unwrap();
         let start = |id: &str| {
-            let address = host.engine().request_container_address(&pool, None, &[]).unwrap();
+            let address = host.engine().runtimes().request_container_address(&pool, None, &[]).unwrap();
             let candidates = vec![Container { name: Container::field("web"), ..Container::default() }];
             let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), candidates, ..Default::default() };
-            host.engine().create_endpoint(NETWORK, id, &request).unwrap();
+            host.engine().runtimes().create_endpoint(NETWORK, id, &request).unwrap();
             address
         };
         let address = start("first");
@@ -172,9 +175,9 @@ fn docker_container_keeps_its_address_if_the_store_stopped_first() {
         if is_response_lost {
             host.connection.lose_next_response(true);
         }
-        host.engine().delete_endpoint("first").unwrap();
+        host.engine().runtimes().delete_endpoint("first").unwrap();
         host.connection.set(Condition::Disconnected);
-        let _ = host.engine().release_address(&pool, address.addr());
+        let _ = host.engine().runtimes().release_address(&pool, address.addr());
         if reboots {
             boot_alone(host);
         }
@@ -304,7 +307,7 @@ fn removing_the_container_or_the_network_releases_its_addresses() {
     }
     a.engine().gc(false).unwrap();
     assert_eq!(claims(&cluster), 3);
-    a.engine().container_removed("web", false);
+    a.engine().runtimes().container_removed("web", false);
     until!(claims(&cluster) == 2);
     until!(a.engine().remove_network("n").is_ok());
     cluster.assert_no_leaks();

@@ -57,7 +57,7 @@ fn attach_waits_for_store_after_boot() {
     cluster.overlay("n", NET, &[]);
     let binding =
         RuntimeNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
-    a.engine().bind_network(&binding).unwrap();
+    a.engine().runtimes().bind_network(&binding).unwrap();
     a.stop();
     a.connection.set(Condition::Disconnected);
     *a.store_startup_timeout.lock().unwrap() = Duration::from_secs(60);
@@ -66,7 +66,7 @@ fn attach_waits_for_store_after_boot() {
     let pool = "10.9.0.0/24".parse().unwrap();
     std::thread::scope(|scope| {
         let attached = scope.spawn(|| a.attach("n", "c0"));
-        let claimed = scope.spawn(|| engine.request_address(&pool, None, false));
+        let claimed = scope.spawn(|| engine.runtimes().request_address(&pool, None, false));
         std::thread::sleep(Duration::from_millis(100));
         assert!(!attached.is_finished());
         assert!(!claimed.is_finished());
@@ -226,22 +226,22 @@ fn docker_starts_containers_during_outage() {
         cluster.overlay("n", NET, &[]);
         let binding =
             RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
-        a.engine().bind_network(&binding).unwrap();
+        a.engine().runtimes().bind_network(&binding).unwrap();
         let start = |container: &str| {
-            let address = a.engine().request_address(&pool, None, false)?;
+            let address = a.engine().runtimes().request_address(&pool, None, false)?;
             if restart {
                 a.restart();
             }
             let ipnet::IpNet::V4(addr) = address else { unreachable!() };
             let requested = RuntimeEndpoint { addr: Some(addr), ..RuntimeEndpoint::default() };
-            a.engine().create_endpoint(NETWORK, container, &requested)?;
-            a.engine().join_endpoint(container, sandbox)?;
+            a.engine().runtimes().create_endpoint(NETWORK, container, &requested)?;
+            a.engine().runtimes().join_endpoint(container, sandbox)?;
             Ok::<_, Error>(address.addr())
         };
         let clean_up = |container: &str, address| {
-            a.engine().leave_endpoint(container).unwrap();
-            a.engine().delete_endpoint(container).unwrap();
-            a.engine().release_address(&pool, address).unwrap();
+            a.engine().runtimes().leave_endpoint(container).unwrap();
+            a.engine().runtimes().delete_endpoint(container).unwrap();
+            a.engine().runtimes().release_address(&pool, address).unwrap();
         };
         let previous = [start("first").unwrap(), start("second").unwrap()];
         cluster.converge("n");
@@ -258,9 +258,9 @@ fn docker_starts_containers_during_outage() {
         assert_eq!(start("fifth").unwrap_err().kind(), Kind::Unavailable, "only two addresses are reusable offline");
         // An address that a runtime reserves and then releases unused becomes available to any local endpoint.
         clean_up("fourth", current[1]);
-        let spare = a.engine().request_address(&pool, None, false).unwrap();
+        let spare = a.engine().runtimes().request_address(&pool, None, false).unwrap();
         assert!(a.attach("n", "c").is_err(), "the address is reserved for Docker");
-        a.engine().release_address(&pool, spare.addr()).unwrap();
+        a.engine().runtimes().release_address(&pool, spare.addr()).unwrap();
         assert_eq!(a.attach("n", "c").unwrap().addresses, [spare]);
         a.reconnect_store();
         until("the deferred writes are committed", || a.is_published());
@@ -271,7 +271,7 @@ fn docker_starts_containers_during_outage() {
         a.detach("n", "c").unwrap();
         clean_up("third", current[0]);
         until!("all endpoints are released", b.engine().endpoints().is_empty());
-        a.engine().unbind_network(NETWORK).unwrap();
+        a.engine().runtimes().unbind_network(NETWORK).unwrap();
         b.engine().remove_network("n").unwrap();
         until("all hosts observe the removal", || !a.has_network("n"));
         cluster.assert_no_leaks();
@@ -309,22 +309,26 @@ fn dhcp_address_is_reused_during_outage() {
     let responder = Arc::clone(&server);
     a.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
     let lan = spec("macvlan", "n", &[], &[("parent", "eth0"), ("dhcp", "true")]);
-    a.engine().bind_network(&RuntimeNetwork { id: network.clone(), existing: None, spec: lan }).unwrap();
+    a.engine().runtimes().bind_network(&RuntimeNetwork { id: network.clone(), existing: None, spec: lan }).unwrap();
     let requested = RuntimeEndpoint { mac: "02:00:00:00:00:07".parse().ok(), ..RuntimeEndpoint::default() };
-    let previous = a.engine().create_endpoint(&network, "c", &requested).unwrap();
+    let previous = a.engine().runtimes().create_endpoint(&network, "c", &requested).unwrap();
     let any = RuntimeEndpoint::default();
-    let other = a.engine().create_endpoint(&network, "d", &any).unwrap();
+    let other = a.engine().runtimes().create_endpoint(&network, "d", &any).unwrap();
     a.disconnect_store();
     for restart in [false, true] {
-        a.engine().delete_endpoint("c").unwrap();
+        a.engine().runtimes().delete_endpoint("c").unwrap();
         if restart {
             a.restart();
         }
-        assert_eq!(a.engine().create_endpoint(&network, "c", &requested).unwrap(), previous, "restart {restart}");
+        assert_eq!(
+            a.engine().runtimes().create_endpoint(&network, "c", &requested).unwrap(),
+            previous,
+            "restart {restart}"
+        );
     }
     // Docker uses a new endpoint ID on every start and specifies no MAC address by default.
-    a.engine().delete_endpoint("d").unwrap();
-    assert_eq!(a.engine().create_endpoint(&network, "e", &any).unwrap(), other);
+    a.engine().runtimes().delete_endpoint("d").unwrap();
+    assert_eq!(a.engine().runtimes().create_endpoint(&network, "e", &any).unwrap(), other);
     assert!(!format!("{:?}", server.lock().unwrap().received).contains("Decline"));
 }
 
@@ -340,12 +344,12 @@ fn static_address_stays_reserved_during_outage() {
         cluster.overlay("n", NET, &[]);
         let binding =
             RuntimeNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
-        a.engine().bind_network(&binding).unwrap();
+        a.engine().runtimes().bind_network(&binding).unwrap();
         let start = |container: &str, ip: Option<&str>| {
-            let address = a.engine().request_address(&pool, ip.map(|ip| ip.parse().unwrap()), false)?;
+            let address = a.engine().runtimes().request_address(&pool, ip.map(|ip| ip.parse().unwrap()), false)?;
             let ipnet::IpNet::V4(addr) = address else { unreachable!() };
             let requested = RuntimeEndpoint { addr: Some(addr), ..RuntimeEndpoint::default() };
-            a.engine().create_endpoint(&network, container, &requested)?;
+            a.engine().runtimes().create_endpoint(&network, container, &requested)?;
             Ok::<_, Error>(address.addr().to_string())
         };
         let fixed = ["10.9.0.20", "10.9.0.21", "10.9.0.22"];
@@ -355,8 +359,8 @@ fn static_address_stays_reserved_during_outage() {
         }
         a.disconnect_store();
         for (container, ip) in fixed.iter().zip(fixed).chain([(&"any", previous.as_str())]) {
-            a.engine().delete_endpoint(container).unwrap();
-            a.engine().release_address(&pool, ip.parse().unwrap()).unwrap();
+            a.engine().runtimes().delete_endpoint(container).unwrap();
+            a.engine().runtimes().release_address(&pool, ip.parse().unwrap()).unwrap();
         }
         assert_eq!(start("new", None).unwrap(), previous);
         assert_eq!(start("another", None).unwrap_err().kind(), Kind::Unavailable);

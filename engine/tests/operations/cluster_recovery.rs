@@ -370,7 +370,7 @@ fn attach_is_retried_after_lost_response() {
     let pool = NET[0].parse().unwrap();
     let binding =
         RuntimeNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
-    a.engine().bind_network(&binding).unwrap();
+    a.engine().runtimes().bind_network(&binding).unwrap();
     for (takes_effect, last) in [(false, 10), (true, 20)] {
         let during_election = |operation: &(dyn Fn() + Sync)| {
             until!("the store is reachable", state(a) == "reachable");
@@ -387,10 +387,10 @@ fn attach_is_retried_after_lost_response() {
         during_election(&|| drop(a.attach_as("n", &name, endpoint.clone()).unwrap()));
         let address: ipnet::Ipv4Net = format!("10.9.0.{}/24", last + 1).parse().unwrap();
         during_election(&|| {
-            a.engine().request_address(&pool, Some(address.addr().into()), false).unwrap();
+            a.engine().runtimes().request_address(&pool, Some(address.addr().into()), false).unwrap();
         });
         let endpoint = RuntimeEndpoint { addr: Some(address), ..RuntimeEndpoint::default() };
-        during_election(&|| drop(a.engine().create_endpoint(&network, &name, &endpoint).unwrap()));
+        during_election(&|| drop(a.engine().runtimes().create_endpoint(&network, &name, &endpoint).unwrap()));
     }
     assert_eq!((cluster.records().len(), a.local_endpoints().len()), (4, 4));
     cluster.assert_claims();

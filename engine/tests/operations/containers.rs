@@ -28,7 +28,7 @@ impl TestNetwork {
             testkit::until!(host.has_network(self.name));
             let spec = spec(self.driver, "", self.subnets, &[]);
             let binding = RuntimeNetwork { id: self.docker_id(), existing: Some(self.name.into()), spec };
-            host.engine().bind_network(&binding).unwrap();
+            host.engine().runtimes().bind_network(&binding).unwrap();
         }
     }
 
@@ -66,7 +66,7 @@ pub(crate) const START: [Call; 3] = [Call::RequestAddress, Call::CreateEndpoint,
 
 /// Does what the daemon does when a restarted Docker sends `Plugin.Activate` to the IPAM driver.
 pub(crate) fn activate_docker(host: &TestHost) {
-    host.engine().runtime_started(None);
+    host.engine().runtimes().runtime_started(None);
 }
 
 /// A container, as its runtime knows it.
@@ -106,7 +106,7 @@ impl TestContainer {
         drop(guard);
 
         self.call_or_stop(host, Call::Join)?;
-        host.engine().name_endpoint(&self.endpoint, &self.identity(), &[], None).ok();
+        host.engine().runtimes().name_endpoint(&self.endpoint, &self.identity(), &[], None).ok();
         Ok(self.addresses.clone())
     }
 
@@ -132,7 +132,7 @@ impl TestContainer {
     /// Removes a stopped container that was run with `--rm`. Only Docker reports that.
     pub(crate) fn remove(&self, host: &TestHost) {
         if self.is_docker() {
-            host.engine().container_removed(&self.name, true);
+            host.engine().runtimes().container_removed(&self.name, true);
         }
     }
 
@@ -148,12 +148,15 @@ impl TestContainer {
         let engine = host.engine();
         match call {
             Call::RequestAddress => self.request_addresses(host),
-            Call::CreateEndpoint => {
-                engine.create_endpoint(&self.network.docker_id(), &self.endpoint, &self.docker_request()).map(drop)
+            Call::CreateEndpoint => engine
+                .runtimes()
+                .create_endpoint(&self.network.docker_id(), &self.endpoint, &self.docker_request())
+                .map(drop),
+            Call::Join => {
+                engine.runtimes().join_endpoint(&self.endpoint, &Path::new("/run/netns").join(&self.endpoint)).map(drop)
             }
-            Call::Join => engine.join_endpoint(&self.endpoint, &Path::new("/run/netns").join(&self.endpoint)).map(drop),
-            Call::Leave => engine.leave_endpoint(&self.endpoint),
-            Call::DeleteEndpoint => engine.delete_endpoint(&self.endpoint),
+            Call::Leave => engine.runtimes().leave_endpoint(&self.endpoint),
+            Call::DeleteEndpoint => engine.runtimes().delete_endpoint(&self.endpoint),
             Call::ReleaseAddress => self.release_addresses(host),
         }
     }
@@ -173,12 +176,12 @@ impl TestContainer {
 
             let address = match wanted {
                 Some(IpAddr::V4(wanted)) if self.network.uses_dhcp() => {
-                    host.engine().request_static_address(&self.network.docker_id(), wanted)?
+                    host.engine().runtimes().request_static_address(&self.network.docker_id(), wanted)?
                 }
                 _ if self.network.uses_dhcp() => {
-                    host.engine().lease_address(&self.network.docker_id(), &request)?.into()
+                    host.engine().runtimes().lease_address(&self.network.docker_id(), &request)?.into()
                 }
-                _ => host.engine().request_container_address(&pool, wanted, &request.candidates)?,
+                _ => host.engine().runtimes().request_container_address(&pool, wanted, &request.candidates)?,
             };
             self.addresses.push(address);
         }
@@ -189,8 +192,10 @@ impl TestContainer {
         let mut outcome = Ok(());
         for (subnet, address) in self.network.subnets.iter().zip(&self.addresses) {
             if self.network.uses_dhcp() {
-                host.engine().cancel_lease(&self.network.docker_id(), address.addr());
-            } else if let Err(error) = host.engine().release_address(&subnet.parse().unwrap(), address.addr()) {
+                host.engine().runtimes().cancel_lease(&self.network.docker_id(), address.addr());
+            } else if let Err(error) =
+                host.engine().runtimes().release_address(&subnet.parse().unwrap(), address.addr())
+            {
                 outcome = Err(error);
             }
         }

@@ -164,7 +164,7 @@ fn removing_a_container_on_a_copy_releases_nothing() {
         if is_copy {
             fixture.kernel().add_neighbor(&eth0(), address, mac);
         }
-        fixture.engine.container_removed("web", true);
+        fixture.engine.runtimes().container_removed("web", true);
         fixture.engine.stop();
         assert_eq!(server.lock().unwrap().received.contains(&MessageType::Release), !is_copy);
     }

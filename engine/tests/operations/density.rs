@@ -126,13 +126,13 @@ fn docker_attach_cost_is_independent_of_endpoints() {
         let endpoint = "e0".repeat(32);
         let spec = spec(driver, "", &["10.250.0.0/22"], options);
         let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec };
-        fixture.engine.bind_network(&binding).unwrap();
+        fixture.engine.runtimes().bind_network(&binding).unwrap();
         let start_and_stop = |fixture: &mut TestEngine| {
             let request = RuntimeEndpoint { addr: "10.250.3.9/22".parse().ok(), ..RuntimeEndpoint::default() };
-            fixture.engine.create_endpoint(&id, &endpoint, &request).unwrap();
-            fixture.engine.join_endpoint(&endpoint, Path::new("/run/netns/absent")).unwrap();
-            fixture.engine.leave_endpoint(&endpoint).unwrap();
-            fixture.engine.delete_endpoint(&endpoint).unwrap();
+            fixture.engine.runtimes().create_endpoint(&id, &endpoint, &request).unwrap();
+            fixture.engine.runtimes().join_endpoint(&endpoint, Path::new("/run/netns/absent")).unwrap();
+            fixture.engine.runtimes().leave_endpoint(&endpoint).unwrap();
+            fixture.engine.runtimes().delete_endpoint(&endpoint).unwrap();
         };
         assert_flat(work_by_size(fixture, add_endpoint, start_and_stop), (driver, options));
     }

@@ -23,7 +23,7 @@ fn lan(driver: &str, size: u8) -> (TestEngine, Arc<Mutex<Server>>) {
     server.lock().unwrap().pool = (100..100 + size).map(|last| [192, 0, 2, last].into()).collect();
     fixture.create(&spec(driver, "n", &["192.0.2.0/24"], DHCP)).unwrap();
     let docker = RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec(driver, "", &[], &[]) };
-    fixture.engine.bind_network(&docker).unwrap();
+    fixture.engine.runtimes().bind_network(&docker).unwrap();
     (fixture, server)
 }
 
@@ -42,7 +42,7 @@ fn start_with_mac(fixture: &TestEngine, runtime: Runtime, name: &str, mac: Optio
     if runtime == Docker {
         let request =
             RuntimeEndpoint { candidates: vec![container], fingerprint: 1, mac, ..RuntimeEndpoint::default() };
-        let interface = fixture.engine.create_endpoint(&"d".repeat(64), name, &request).unwrap();
+        let interface = fixture.engine.runtimes().create_endpoint(&"d".repeat(64), name, &request).unwrap();
         return interface.addr.unwrap().to_string();
     }
     fixture.sandbox(name);
@@ -54,7 +54,7 @@ fn start_with_mac(fixture: &TestEngine, runtime: Runtime, name: &str, mac: Optio
 
 fn stop(fixture: &TestEngine, runtime: Runtime, name: &str) {
     match runtime {
-        Docker => fixture.engine.delete_endpoint(name).unwrap(),
+        Docker => fixture.engine.runtimes().delete_endpoint(name).unwrap(),
         _ => drop(fixture.disconnect("n", name).unwrap()),
     }
 }
@@ -117,10 +117,10 @@ fn removed_container_keeps_its_lease_unless_it_was_a_job() {
         stop(&fixture, Docker, "service");
         fixture.reopen();
 
-        fixture.engine.container_removed("removed", false);
-        fixture.engine.container_removed("service", true);
+        fixture.engine.runtimes().container_removed("removed", false);
+        fixture.engine.runtimes().container_removed("service", true);
         assert_eq!(leases(&server), 3, "{driver}");
-        fixture.engine.container_removed("job", true);
+        fixture.engine.runtimes().container_removed("job", true);
         assert_eq!(leases(&server), 2, "{driver}");
 
         // The server assigns its lowest free address, and confirms a lease with one message.
@@ -139,7 +139,7 @@ fn new_mac_address_gets_the_reservation_that_its_name_had_leased() {
         let (fixture, server) = lan("macvlan", 4);
         let address = start(&fixture, runtime, "web");
         stop(&fixture, runtime, "web");
-        fixture.engine.container_removed("web", false);
+        fixture.engine.runtimes().container_removed("web", false);
 
         let mac: model::MacAddr = "02:00:00:00:09:09".parse().unwrap();
         assert_eq!(start_with_mac(&fixture, runtime, "web", Some(mac)), address, "{runtime}");
@@ -168,9 +168,9 @@ fn project_that_ran_once_gives_way_only_if_the_pool_is_proven_full() {
     let (fixture, server) = lan("macvlan", 1);
     let address = start(&fixture, Docker, "tried");
     let labels = [("com.docker.compose.oneoff".to_owned(), "False".to_owned())].into();
-    fixture.engine.name_endpoint("tried", &container("tried"), &[], Some(&labels)).unwrap();
+    fixture.engine.runtimes().name_endpoint("tried", &container("tried"), &[], Some(&labels)).unwrap();
     stop(&fixture, Docker, "tried");
-    fixture.engine.container_removed("tried", false);
+    fixture.engine.runtimes().container_removed("tried", false);
 
     server.lock().unwrap().silent = true;
     join(&fixture, "early").unwrap_err();
@@ -185,8 +185,8 @@ fn late_removal_of_a_job_leaves_the_lease_of_its_successor_alone() {
     start(&fixture, Docker, "job");
     stop(&fixture, Docker, "job");
     let request = RuntimeEndpoint { candidates: vec![container("job")], is_named: true, ..RuntimeEndpoint::default() };
-    fixture.engine.lease_address(&"d".repeat(64), &request).unwrap();
-    fixture.engine.container_removed("job", true);
+    fixture.engine.runtimes().lease_address(&"d".repeat(64), &request).unwrap();
+    fixture.engine.runtimes().container_removed("job", true);
     assert_eq!(leases(&server), 1);
 }
 
@@ -201,7 +201,7 @@ fn throwaway_containers_do_not_drain_the_pool() {
         for name in (0..12).map(|n| format!("job{n}")) {
             assert_ne!(start(&fixture, runtime, &name), address, "{runtime}");
             stop(&fixture, runtime, &name);
-            fixture.engine.container_removed(&name, true);
+            fixture.engine.runtimes().container_removed(&name, true);
         }
         // Nothing could recognize a namespace without a name.
         let before = leases(&server);
@@ -280,7 +280,7 @@ fn address_that_was_leased_to_another_container_is_not_resumed() {
     server.lock().unwrap().silent = true;
     let request = RuntimeEndpoint { candidates: vec![container("old")], ..RuntimeEndpoint::default() };
     assert_error(
-        &fixture.engine.lease_address(&"d".repeat(64), &request).unwrap_err(),
+        &fixture.engine.runtimes().lease_address(&"d".repeat(64), &request).unwrap_err(),
         ErrorCode::DhcpNoLease,
         &["eth0"],
     );
@@ -292,20 +292,31 @@ fn no_container_waits_for_a_server_that_is_a_stopped_container() {
     let (fixture, server) = lan("macvlan", 8);
     server.lock().unwrap().address = "192.0.2.53/24".parse().unwrap();
     let docker = "d".repeat(64);
-    let addr = fixture.engine.request_static_address(&docker, [192, 0, 2, 53].into()).unwrap().to_string().parse().ok();
+    let addr = fixture
+        .engine
+        .runtimes()
+        .request_static_address(&docker, [192, 0, 2, 53].into())
+        .unwrap()
+        .to_string()
+        .parse()
+        .ok();
     let request = |name| RuntimeEndpoint { candidates: vec![container(name)], ..RuntimeEndpoint::default() };
-    fixture.engine.create_endpoint(&docker, "pihole", &RuntimeEndpoint { addr, ..request("pihole") }).unwrap();
+    fixture
+        .engine
+        .runtimes()
+        .create_endpoint(&docker, "pihole", &RuntimeEndpoint { addr, ..request("pihole") })
+        .unwrap();
     let address = start(&fixture, Docker, "web");
-    assert_eq!(fixture.engine.stopped_dhcp_server(&docker), None);
+    assert_eq!(fixture.engine.runtimes().stopped_dhcp_server(&docker), None);
 
     server.lock().unwrap().silent = true;
     for name in ["pihole", "web"] {
         stop(&fixture, Docker, name);
-        fixture.engine.container_removed(name, false);
+        fixture.engine.runtimes().container_removed(name, false);
     }
     let requests = count_requests(&fixture);
     assert_eq!((start(&fixture, Docker, "web"), requests()), (address, 1));
-    let error = fixture.engine.lease_address(&docker, &request("new")).unwrap_err();
+    let error = fixture.engine.runtimes().lease_address(&docker, &request("new")).unwrap_err();
     assert_error(&error, ErrorCode::DhcpNoLease, &["192.0.2.53", "container pihole"]);
     assert_eq!(requests(), 3);
 
@@ -315,9 +326,16 @@ fn no_container_waits_for_a_server_that_is_a_stopped_container() {
         [192, 0, 2, 101].into(),
         "02:00:00:00:00:02".parse().unwrap(),
     );
-    let addr = fixture.engine.lease_address(&docker, &RuntimeEndpoint { precedes_dhcp_server: true, ..request("new") });
+    let addr = fixture
+        .engine
+        .runtimes()
+        .lease_address(&docker, &RuntimeEndpoint { precedes_dhcp_server: true, ..request("new") });
     assert_eq!((addr.as_ref().unwrap().to_string(), requests()), ("192.0.2.102/24".into(), 0));
-    fixture.engine.create_endpoint(&docker, "new", &RuntimeEndpoint { addr: addr.ok(), ..request("new") }).unwrap();
+    fixture
+        .engine
+        .runtimes()
+        .create_endpoint(&docker, "new", &RuntimeEndpoint { addr: addr.ok(), ..request("new") })
+        .unwrap();
     server.lock().unwrap().silent = false;
     until!(server.lock().unwrap().leases.values().any(|leased| leased.octets()[3] == 102));
 }

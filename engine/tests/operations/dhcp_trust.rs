@@ -78,9 +78,9 @@ fn docker_gets_no_leased_routes_into_other_networks() {
     let endpoint = "e".repeat(64);
     let network =
         RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
-    engine.bind_network(&network).unwrap();
-    engine.create_endpoint(&network.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
-    let joined = engine.join_endpoint(&endpoint, &fixture.sandbox("app").path).unwrap();
+    engine.runtimes().bind_network(&network).unwrap();
+    engine.runtimes().create_endpoint(&network.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+    let joined = engine.runtimes().join_endpoint(&endpoint, &fixture.sandbox("app").path).unwrap();
     let destinations: Vec<String> = joined.routes.iter().map(|route| route.destination.to_string()).collect();
     assert_eq!(destinations, [OFFICE, "0.0.0.0/0"]);
 }

@@ -17,10 +17,13 @@ const MAC: MacAddr = MacAddr([2, 0, 0, 0, 0, 7]);
 
 /// Creates the Docker network `id`, which is called `lan`.
 fn create(engine: &Engine, id: &str, driver: &str, subnet: Option<&str>) {
-    let pool = engine.request_pool(&PoolRequest { subnet: subnet.map(Into::into), ..PoolRequest::default() }).unwrap();
+    let pool = engine
+        .runtimes()
+        .request_pool(&PoolRequest { subnet: subnet.map(Into::into), ..PoolRequest::default() })
+        .unwrap();
     let spec = spec(driver, "", &[&pool.id.subnet.to_string()], DHCP);
-    engine.bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
-    engine.name_network(id, &Container::field("lan").unwrap()).unwrap();
+    engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
+    engine.runtimes().name_network(id, &Container::field("lan").unwrap()).unwrap();
 }
 
 fn container(name: &str) -> Container {
@@ -40,9 +43,10 @@ fn start_with(
     request: RuntimeEndpoint,
 ) -> Result<(Ipv4Net, Option<MacAddr>), Error> {
     let id = engine.bound_networks().remove(0).id;
-    let address = engine.lease_address(&id, early)?;
-    let interface = engine.create_endpoint(&id, name, &RuntimeEndpoint { addr: Some(address), ..request })?;
-    engine.name_endpoint(name, &container(name), &[], None)?;
+    let address = engine.runtimes().lease_address(&id, early)?;
+    let interface =
+        engine.runtimes().create_endpoint(&id, name, &RuntimeEndpoint { addr: Some(address), ..request })?;
+    engine.runtimes().name_endpoint(name, &container(name), &[], None)?;
     assert_eq!(interface.addr, Some(address));
     Ok((address, interface.mac))
 }
@@ -64,11 +68,11 @@ fn named_containers_keep_their_addresses_without_the_server_and_on_a_recreated_n
         assert_eq!((fixture.findings(), fixture.engine.warnings()), (vec![], vec![]));
         for (is_silent, is_recreated) in [(false, false), (true, false), (false, true), (true, true)] {
             for name in &["a", "b"] {
-                fixture.engine.delete_endpoint(name).unwrap();
+                fixture.engine.runtimes().delete_endpoint(name).unwrap();
             }
             server.lock().unwrap().silent = is_silent;
             if is_recreated {
-                fixture.engine.unbind_network(&fixture.engine.bound_networks()[0].id).unwrap();
+                fixture.engine.runtimes().unbind_network(&fixture.engine.bound_networks()[0].id).unwrap();
                 create(&fixture.engine, &format!("silent-{is_silent}"), driver, subnet);
             }
             fixture.reopen();
@@ -85,10 +89,10 @@ fn lease_ends_if_no_endpoint_follows() {
     let keys = fixture.keys();
     for end in ["release", "crash", "timeout"] {
         // A repeated request replaces the first one.
-        let [_, address] = ["a", "b"].map(|name| fixture.engine.lease_address("one", &named(name)).unwrap());
+        let [_, address] = ["a", "b"].map(|name| fixture.engine.runtimes().lease_address("one", &named(name)).unwrap());
         assert_eq!(leases(&server), 1);
         match end {
-            "release" => fixture.engine.cancel_lease("one", address.addr().into()),
+            "release" => fixture.engine.runtimes().cancel_lease("one", address.addr().into()),
             "crash" => fixture.reopen_without_grace(),
             _ => until!(fixture.engine.gc(false).is_ok() && leases(&server) == 0),
         }
@@ -101,11 +105,12 @@ fn endpoint_gets_its_lease_after_a_crash_between_the_requests() {
     let (mut fixture, server) = with_dhcp_server();
     create(&fixture.engine, "one", "macvlan", None);
     let (_, mac) = start(&fixture.engine, "old");
-    fixture.engine.delete_endpoint("old").unwrap();
+    fixture.engine.runtimes().delete_endpoint("old").unwrap();
     for name in ["old", "new"] {
-        let addr = fixture.engine.lease_address("one", &named(name)).ok();
+        let addr = fixture.engine.runtimes().lease_address("one", &named(name)).ok();
         fixture.reopen();
-        let created = fixture.engine.create_endpoint("one", name, &RuntimeEndpoint { addr, ..named(name) }).unwrap();
+        let created =
+            fixture.engine.runtimes().create_endpoint("one", name, &RuntimeEndpoint { addr, ..named(name) }).unwrap();
         assert_eq!((created.addr, created.mac == mac), (addr, name == "old"));
     }
     assert_eq!((leases(&server), fixture.findings()), (2, vec![]));
@@ -119,7 +124,7 @@ fn endpoint_that_docker_has_forgotten_does_not_move_its_container() {
     let before = start(&fixture.engine, "web");
     start(&fixture.engine, "other");
 
-    fixture.engine.delete_superseded_endpoints("one", &container("web")).unwrap();
+    fixture.engine.runtimes().delete_superseded_endpoints("one", &container("web")).unwrap();
     assert_eq!(start(&fixture.engine, "web"), before);
     assert_eq!((fixture.engine.endpoints().len(), leases(&server)), (2, 2));
 }
@@ -129,17 +134,17 @@ fn static_address_needs_no_server_and_survives_a_crash_between_the_requests() {
     let (mut fixture, server) = with_dhcp_server();
     create(&fixture.engine, "one", "macvlan", None);
     server.lock().unwrap().silent = true;
-    let address = fixture.engine.request_static_address("one", [192, 0, 2, 100].into()).unwrap();
+    let address = fixture.engine.runtimes().request_static_address("one", [192, 0, 2, 100].into()).unwrap();
     fixture.reopen();
     let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..named("dns") };
-    fixture.engine.create_endpoint("one", "dns", &request).unwrap();
+    fixture.engine.runtimes().create_endpoint("one", "dns", &request).unwrap();
     let container = Container { id: Container::field("1234"), ..container("dns") };
-    fixture.engine.name_endpoint("dns", &container, &[], None).unwrap();
+    fixture.engine.runtimes().name_endpoint("dns", &container, &[], None).unwrap();
     assert_eq!(fixture.engine.endpoints()[0].lease, None);
 
     // The address is the first in the server's pool.
-    fixture.engine.delete_endpoint("dns").unwrap();
-    fixture.engine.cancel_lease("one", address.addr());
+    fixture.engine.runtimes().delete_endpoint("dns").unwrap();
+    fixture.engine.runtimes().cancel_lease("one", address.addr());
     server.lock().unwrap().silent = false;
     assert_eq!(start(&fixture.engine, "web").0.to_string(), "192.0.2.101/24");
 }
@@ -163,10 +168,12 @@ fn older_docker_needs_an_address_with_a_mac_address_and_is_warned_of_swaps() {
     assert!(hint.contains("ipv4_address"), "{hint}");
     assert!(!hint.contains("--subnet"), "{hint}");
     for name in &["a", "b"] {
-        engine.delete_endpoint(name).unwrap();
+        engine.runtimes().delete_endpoint(name).unwrap();
     }
-    let addr = engine.request_static_address("one", [192, 0, 2, 53].into()).unwrap().to_string().parse().ok();
-    let pinned = engine.create_endpoint("one", "a", &RuntimeEndpoint { addr, ..with_mac(Some(MAC)) }).unwrap();
+    let addr =
+        engine.runtimes().request_static_address("one", [192, 0, 2, 53].into()).unwrap().to_string().parse().ok();
+    let pinned =
+        engine.runtimes().create_endpoint("one", "a", &RuntimeEndpoint { addr, ..with_mac(Some(MAC)) }).unwrap();
     assert_eq!((pinned.addr, pinned.mac), (addr, Some(MAC)));
     // A tool has recreated `b` with the MAC address that it had.
     assert_eq!(start_with(engine, "b", &unknown, with_mac(mac)).unwrap().1, mac);
@@ -185,7 +192,7 @@ fn network_is_created_before_its_server_and_its_host_boots_without_the_store() {
     let [a, b] = ["a", "b"].map(|name| start(&host.engine(), name));
     until!(host.findings().is_empty());
     for name in &["a", "b"] {
-        host.engine().delete_endpoint(name).unwrap();
+        host.engine().runtimes().delete_endpoint(name).unwrap();
     }
     host.power_off();
     host.connection.set(Condition::Disconnected);
@@ -205,12 +212,14 @@ fn pool_of_a_network_that_waits_for_its_dhcp_server_goes_to_no_other_network() {
         None
     });
 
-    let first = engine.request_pool(&PoolRequest::default()).unwrap().id;
+    let first = engine.runtimes().request_pool(&PoolRequest::default()).unwrap().id;
     let spec = spec("macvlan", "", &[&first.subnet.to_string()], DHCP);
     std::thread::scope(|scope| {
-        scope.spawn(|| engine.bind_network(&RuntimeNetwork { id: "one".into(), existing: None, spec }).unwrap());
+        scope.spawn(|| {
+            engine.runtimes().bind_network(&RuntimeNetwork { id: "one".into(), existing: None, spec }).unwrap()
+        });
         waiting.recv().unwrap();
-        let second = engine.request_pool(&PoolRequest::default()).map(|pool| pool.id.subnet);
+        let second = engine.runtimes().request_pool(&PoolRequest::default()).map(|pool| pool.id.subnet);
         drop(resume);
         assert_ne!(second.unwrap(), first.subnet);
     });

@@ -76,8 +76,8 @@ fn returning_host_keeps_address_that_is_free_again() {
     await_status(new, old, HostState::Failed);
     // Docker requests the address before it creates the endpoint.
     let pool = SUBNET.parse().unwrap();
-    new.engine().request_container_address(&pool, IP.parse().ok(), &[]).unwrap();
-    new.engine().release_address(&pool, IP.parse().unwrap()).unwrap();
+    new.engine().runtimes().request_container_address(&pool, IP.parse().ok(), &[]).unwrap();
+    new.engine().runtimes().release_address(&pool, IP.parse().unwrap()).unwrap();
     assert_eq!(cluster.records(), []);
     old.reconnect_store();
     until!(cluster.records().len() == 1);

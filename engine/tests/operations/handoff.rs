@@ -36,18 +36,21 @@ fn send_request(fixture: &TestEngine, driver: &str, request_index: usize) -> Res
     let mut network = spec(driver, "", &["10.1.0.0/24"], options);
     network.gateways = vec!["10.1.0.1".into()];
     match request_index {
-        0 => engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).map(drop),
-        1 => engine.request_address(&pool(), Some(gateway), true).map(drop),
-        2 => engine.bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network }).map(drop),
-        3 => engine.request_address(&pool(), Some(address), false).map(drop),
-        4 => engine.create_endpoint(NETWORK, ENDPOINT, &requested).map(drop),
-        5 => engine.join_endpoint(ENDPOINT, Path::new("/run/netns/absent")).map(drop),
-        6 => engine.leave_endpoint(ENDPOINT),
-        7 => engine.delete_endpoint(ENDPOINT),
-        8 => engine.release_address(&pool(), address),
-        9 => engine.unbind_network(NETWORK),
-        10 => engine.release_address(&pool(), gateway),
-        _ => engine.release_pool(&pool()),
+        0 => engine.runtimes().request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).map(drop),
+        1 => engine.runtimes().request_address(&pool(), Some(gateway), true).map(drop),
+        2 => engine
+            .runtimes()
+            .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network })
+            .map(drop),
+        3 => engine.runtimes().request_address(&pool(), Some(address), false).map(drop),
+        4 => engine.runtimes().create_endpoint(NETWORK, ENDPOINT, &requested).map(drop),
+        5 => engine.runtimes().join_endpoint(ENDPOINT, Path::new("/run/netns/absent")).map(drop),
+        6 => engine.runtimes().leave_endpoint(ENDPOINT),
+        7 => engine.runtimes().delete_endpoint(ENDPOINT),
+        8 => engine.runtimes().release_address(&pool(), address),
+        9 => engine.runtimes().unbind_network(NETWORK),
+        10 => engine.runtimes().release_address(&pool(), gateway),
+        _ => engine.runtimes().release_pool(&pool()),
     }
 }
 
@@ -134,9 +137,9 @@ fn overlay_requests_are_retryable_with_shared_store() {
 fn missing_parent_is_reported_before_the_join() {
     let fixture = TestEngine::new();
     let spec = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
-    fixture.engine.bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec }).unwrap();
+    fixture.engine.runtimes().bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec }).unwrap();
     fixture.kernel().remove_host_link("eth0");
-    let error = fixture.engine.create_endpoint(NETWORK, ENDPOINT, &RuntimeEndpoint::default()).unwrap_err();
+    let error = fixture.engine.runtimes().create_endpoint(NETWORK, ENDPOINT, &RuntimeEndpoint::default()).unwrap_err();
     assert_eq!(error.code(), model::ErrorCode::ParentNotFound);
 }
 
@@ -176,7 +179,7 @@ fn gc_removes_abandoned_reservations_after_grace_period() {
                 send_request(&fixture, "overlay", request_index).unwrap();
             }
             if sent > 3 {
-                fixture.engine.request_address(&pool(), None, false).unwrap();
+                fixture.engine.runtimes().request_address(&pool(), None, false).unwrap();
             }
             assert_eq!(fixture.engine.gc(false).unwrap(), [], "{sent}: collected during the grace period");
             assert_eq!(fixture.findings(), [""; 0], "{sent}");
@@ -218,7 +221,7 @@ fn pending_link_survives_restart() {
     assert!(info.mac.is_some_and(|m| m.to_string() == "02:42:0a:01:00:8c"), "{info:?}");
     fixture.reopen();
     assert_eq!(waiting(&fixture), link);
-    let handoff = fixture.engine.join_endpoint(ENDPOINT, Path::new("/run/netns/other")).unwrap();
+    let handoff = fixture.engine.runtimes().join_endpoint(ENDPOINT, Path::new("/run/netns/other")).unwrap();
     assert_eq!((handoff.link, handoff.routes.len(), handoff.allows_runtime_gateway), (link, 1, false));
     for request_index in 7..REQUEST_COUNT {
         send_request(&fixture, "macvlan", request_index).unwrap();
@@ -245,10 +248,11 @@ fn pool_reserves_gateway_and_auxiliary_addresses_in_use_on_lan() {
 
     let subnet = Some("192.168.1.0/24".into());
     let range = Some("192.168.1.240/29".into());
-    let pool = fixture.engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
+    let pool =
+        fixture.engine.runtimes().request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
     let send_request = |address: Option<&str>, gateway| {
         let address = address.map(|text| text.parse().unwrap());
-        fixture.engine.request_address(&pool, address, gateway).map(|found| found.to_string())
+        fixture.engine.runtimes().request_address(&pool, address, gateway).map(|found| found.to_string())
     };
     for _ in 0..2 {
         assert_eq!(send_request(None, true).unwrap(), "192.168.1.254/24", "expected the host's default gateway");
@@ -266,11 +270,15 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
     for (pool, id) in pools.iter().zip(&networks) {
         let mut network = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
         network.ip_ranges = pool.range.iter().map(ToString::to_string).collect();
-        fixture.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
+        fixture
+            .engine
+            .runtimes()
+            .bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec: network })
+            .unwrap();
     }
     let addresses = ["10.1.0.22", "10.1.0.140"];
     for (pool, address) in pools.iter().zip(addresses) {
-        fixture.engine.request_address(pool, address.parse().ok(), false).unwrap();
+        fixture.engine.runtimes().request_address(pool, address.parse().ok(), false).unwrap();
     }
     fixture.reopen();
     until("the store is reachable", || fixture.store_reachable());
@@ -279,11 +287,11 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
         for ((pool, network), address) in pools.iter().zip(&networks).zip(addresses) {
             let requested =
                 RuntimeEndpoint { addr: format!("{address}/24").parse().ok(), ..RuntimeEndpoint::default() };
-            let again = fixture.engine.request_address(pool, address.parse().ok(), false);
+            let again = fixture.engine.runtimes().request_address(pool, address.parse().ok(), false);
             again.unwrap_or_else(|error| panic!("round {round}: {error}"));
-            fixture.engine.create_endpoint(network, ENDPOINT, &requested).unwrap();
-            fixture.engine.delete_endpoint(ENDPOINT).unwrap();
-            fixture.engine.release_address(pool, address.parse().unwrap()).unwrap();
+            fixture.engine.runtimes().create_endpoint(network, ENDPOINT, &requested).unwrap();
+            fixture.engine.runtimes().delete_endpoint(ENDPOINT).unwrap();
+            fixture.engine.runtimes().release_address(pool, address.parse().unwrap()).unwrap();
         }
     }
     assert_eq!(fixture.findings(), [""; 0]);

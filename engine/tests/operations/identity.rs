@@ -105,7 +105,7 @@ fn errors_and_commands_use_container_names() {
 /// Creates the Docker network `id` without a name.
 fn create_docker_network(engine: &Engine, id: &str, driver: &str, subnet: &str, options: &[(&str, &str)]) {
     let spec = spec(driver, "", &[subnet], options);
-    engine.bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
+    engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
 }
 
 #[test]
@@ -127,16 +127,16 @@ fn docker_container_gets_previous_address_of_its_candidates() {
         let mut started = Vec::new();
         for &(name, candidates, expected) in row {
             let candidates: Vec<_> = candidates.split(' ').map(container).collect();
-            let address = engine.request_container_address(&pool, None, &candidates).unwrap();
+            let address = engine.runtimes().request_container_address(&pool, None, &candidates).unwrap();
             assert_eq!(address.to_string(), format!("192.0.2.{expected}/24"), "{name} in {row:?}");
             let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..RuntimeEndpoint::default() };
-            engine.create_endpoint("lan", name, &request).unwrap();
-            engine.name_endpoint(name, &container(name), &[], None).unwrap();
+            engine.runtimes().create_endpoint("lan", name, &request).unwrap();
+            engine.runtimes().name_endpoint(name, &container(name), &[], None).unwrap();
             started.push((name, address.addr()));
         }
         for (name, address) in started {
-            engine.delete_endpoint(name).unwrap();
-            engine.release_address(&pool, address).unwrap();
+            engine.runtimes().delete_endpoint(name).unwrap();
+            engine.runtimes().release_address(&pool, address).unwrap();
         }
     }
 }
@@ -151,11 +151,11 @@ fn docker_container_that_exits_before_it_is_identified_keeps_its_address() {
 
     // Docker's API does not answer while Docker boots.
     for candidates in [vec![web.clone()], Vec::new(), vec![web]] {
-        let address = engine.request_container_address(&pool, None, &candidates).unwrap().to_string();
+        let address = engine.runtimes().request_container_address(&pool, None, &candidates).unwrap().to_string();
         assert_eq!(address, "192.0.2.2/24");
         let request = RuntimeEndpoint { addr: address.parse().ok(), candidates, ..RuntimeEndpoint::default() };
-        engine.create_endpoint("lan", "e", &request).unwrap();
-        engine.delete_endpoint("e").unwrap();
+        engine.runtimes().create_endpoint("lan", "e", &request).unwrap();
+        engine.runtimes().delete_endpoint("e").unwrap();
     }
 }
 
@@ -166,15 +166,15 @@ fn docker_containers_keep_their_addresses_when_their_network_is_recreated() {
     let pool = SUBNET.parse::<PoolId>().unwrap();
     for (id, row) in [("one", &[("a", 2), ("b", 3)][..]), ("two", &[("c", 4), ("b", 3)]), ("three", &[("a", 2)])] {
         create_docker_network(engine, id, "macvlan", SUBNET, LAN);
-        engine.name_network(id, &Container::field("lan").unwrap()).unwrap();
+        engine.runtimes().name_network(id, &Container::field("lan").unwrap()).unwrap();
         for &(name, expected) in row {
             let candidates = vec![Container { name: Container::field(name), ..Container::default() }];
-            let address = engine.request_container_address(&pool, None, &candidates).unwrap().to_string();
+            let address = engine.runtimes().request_container_address(&pool, None, &candidates).unwrap().to_string();
             assert_eq!(address, format!("192.0.2.{expected}/24"), "{name} on {id}");
             let request = RuntimeEndpoint { addr: address.parse().ok(), candidates, ..RuntimeEndpoint::default() };
-            engine.create_endpoint(id, name, &request).unwrap();
+            engine.runtimes().create_endpoint(id, name, &request).unwrap();
         }
-        engine.unbind_network(id).unwrap();
+        engine.runtimes().unbind_network(id).unwrap();
     }
 }
 
@@ -185,12 +185,12 @@ fn docker_network_takes_its_name_on_every_host() {
     let names = |host: usize| cluster.hosts[host].engine().networks().into_iter().map(|n| n.name).collect::<Vec<_>>();
     create_docker_network(&cluster.hosts[0].engine(), "one", "overlay", "10.1.0.0/24", &[]);
     until!("the second host has the network", names(1) == ["docker-one"]);
-    cluster.hosts[0].engine().name_network("one", &name).unwrap();
+    cluster.hosts[0].engine().runtimes().name_network("one", &name).unwrap();
     until!("the second host has the new name", names(1) == ["app"]);
     cluster.hosts[1].attach_as("docker-one", "a", EndpointSpec::default()).unwrap();
     // The name is taken, so the second host adds its own.
     create_docker_network(&cluster.hosts[1].engine(), "two", "overlay", "10.2.0.0/24", &[]);
-    cluster.hosts[1].engine().name_network("two", &name).unwrap();
+    cluster.hosts[1].engine().runtimes().name_network("two", &name).unwrap();
     assert_eq!(names(1), ["app".to_owned(), format!("app-{}", cluster.hosts[1].name)]);
     assert_eq!(cluster.server.keys().iter().filter(|key| key.starts_with("network-name/")).count(), 2);
 }
@@ -200,15 +200,15 @@ fn docker_network_is_not_renamed_while_it_has_endpoints() {
     let mut fixture = TestEngine::new();
     let name = Container::field("lan").unwrap();
     create_docker_network(&fixture.engine, "one", "macvlan", SUBNET, &[("parent", "eth0"), ("host_access", "true")]);
-    fixture.engine.create_endpoint("one", "e", &RuntimeEndpoint::default()).unwrap();
-    fixture.engine.name_network("one", &name).unwrap();
+    fixture.engine.runtimes().create_endpoint("one", "e", &RuntimeEndpoint::default()).unwrap();
+    fixture.engine.runtimes().name_network("one", &name).unwrap();
     assert_eq!(fixture.engine.network("lan").unwrap().name, "docker-one");
-    fixture.engine.delete_endpoint("e").unwrap();
+    fixture.engine.runtimes().delete_endpoint("e").unwrap();
     assert!(fixture.engine.bound_networks()[0].needs_name);
-    fixture.engine.name_network("one", &name).unwrap();
+    fixture.engine.runtimes().name_network("one", &name).unwrap();
     assert_eq!(fixture.findings(), [""; 0]);
     fixture.reopen();
     assert_eq!(fixture.engine.network("docker-one").unwrap().name, "lan");
-    fixture.engine.unbind_network("one").unwrap();
+    fixture.engine.runtimes().unbind_network("one").unwrap();
     assert_eq!(fixture.keys(), [""; 0]);
 }

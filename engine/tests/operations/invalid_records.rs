@@ -73,10 +73,10 @@ impl Host {
         fixture.engine.create_sandbox(Caller::ROOT, &request).unwrap();
         let docker =
             RuntimeNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
-        fixture.engine.bind_network(&docker).unwrap();
-        fixture.engine.create_endpoint(&docker.id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
+        fixture.engine.runtimes().bind_network(&docker).unwrap();
+        fixture.engine.runtimes().create_endpoint(&docker.id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
         let pool = PoolRequest { subnet: Some("10.3.0.0/24".into()), ..PoolRequest::default() };
-        fixture.engine.request_pool(&pool).unwrap();
+        fixture.engine.runtimes().request_pool(&pool).unwrap();
         let host = Self { fixture, containers, dhcp };
         until("the cached view is current", || {
             !shared || host.records().keys().any(|k| k.contains("cache/claim/10.1.0.0_24/10.1.0.4/"))
@@ -157,7 +157,7 @@ fn assert_survives(mut host: Host, label: &str, value: String) {
     for container in &host.containers {
         host.fixture.kernel().destroy_namespace(&container.id);
     }
-    host.fixture.engine.delete_endpoint(&"e".repeat(64)).unwrap();
+    host.fixture.engine.runtimes().delete_endpoint(&"e".repeat(64)).unwrap();
     until(&format!("gc cleans up {case}"), || {
         host.fixture.engine.gc(false).unwrap();
         host.reported().is_empty()

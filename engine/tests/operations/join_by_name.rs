@@ -66,36 +66,40 @@ impl Create {
         let mut pools = Vec::new();
         for pool in self.pools {
             let subnet = pool.contains('/').then(|| (*pool).to_owned());
-            let pool = engine.request_pool(&PoolRequest { subnet, ipv6: *pool == "6", ..PoolRequest::default() })?.id;
+            let pool = engine
+                .runtimes()
+                .request_pool(&PoolRequest { subnet, ipv6: *pool == "6", ..PoolRequest::default() })?
+                .id;
             let named = self.spec.gateways.first().map(|gateway| gateway.parse().unwrap());
-            let gateway = engine.request_address(&pool, named, true)?.addr();
+            let gateway = engine.runtimes().request_address(&pool, named, true)?.addr();
             if named.is_none() {
                 spec.gateways.push(gateway.to_string());
             }
             for address in self.spec.aux_addresses.values() {
-                engine.request_address(&pool, address.parse().ok(), false)?;
+                engine.runtimes().request_address(&pool, address.parse().ok(), false)?;
             }
             spec.subnets.push(pool.subnet.to_string());
             pools.push(pool);
         }
         spec.labels.extend(spec.name.is_empty().then(|| (DOCKER_PROVISIONAL_LABEL.into(), String::new())));
-        let bound = engine.bind_network(&RuntimeNetwork { id: id.into(), existing: existing.map(Into::into), spec });
-        bound.map(drop).inspect_err(|_| pools.iter().for_each(|pool| engine.release_pool(pool).unwrap()))
+        let bound =
+            engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: existing.map(Into::into), spec });
+        bound.map(drop).inspect_err(|_| pools.iter().for_each(|pool| engine.runtimes().release_pool(pool).unwrap()))
     }
 
     /// Creates a Docker network and reports its name.
     pub(crate) fn run(&self, host: &TestHost, name: &str) -> Result<(), Error> {
         self.send(host)?;
-        host.engine().name_network(&host.name, &Container::field(name).unwrap())
+        host.engine().runtimes().name_network(&host.name, &Container::field(name).unwrap())
     }
 }
 
 pub(crate) fn start_container(host: &TestHost) -> Result<model::EndpointInterface, Error> {
-    host.engine().create_endpoint(&host.name, &host.name, &RuntimeEndpoint::default())
+    host.engine().runtimes().create_endpoint(&host.name, &host.name, &RuntimeEndpoint::default())
 }
 
 pub(crate) fn down(host: &TestHost) {
-    host.engine().unbind_network(&host.name).unwrap();
+    host.engine().runtimes().unbind_network(&host.name).unwrap();
 }
 
 pub(crate) fn stored_names(cluster: &Cluster) -> Vec<String> {
@@ -263,7 +267,7 @@ fn audit_removes_network_after_outage_and_last_endpoint() {
     second.attach("app", "guest").unwrap();
     first.disconnect_store();
     // Docker ignores the result.
-    first.engine().unbind_network(&first.name).ok();
+    first.engine().runtimes().unbind_network(&first.name).ok();
     first.reconnect_store();
     first.restart();
     first.engine().gc(false).unwrap();
@@ -281,7 +285,7 @@ fn host_access_address_avoids_first_address_of_docker_ipam() {
     let start = |address: &str| {
         let request = RuntimeEndpoint { addr: address.parse().ok(), ..RuntimeEndpoint::default() };
         let id = address.replace("192.168.99.", "c").replace("/24", "");
-        host.engine().create_endpoint(&host.name, &id, &request)
+        host.engine().runtimes().create_endpoint(&host.name, &id, &request)
     };
     start("192.168.99.2/24").unwrap();
     start("192.168.99.3/24").unwrap();
@@ -374,10 +378,18 @@ fn network_is_found_although_the_watch_has_yet_to_deliver_it() {
     let [member, client] = &cluster.hosts[..] else { unreachable!() };
     let select = |name: &str| {
         let spec = spec("overlay", "", &[], &[]);
-        client.engine().bind_network(&RuntimeNetwork { id: name.into(), existing: Some(name.into()), spec }).map(drop)
+        client
+            .engine()
+            .runtimes()
+            .bind_network(&RuntimeNetwork { id: name.into(), existing: Some(name.into()), spec })
+            .map(drop)
     };
     let request_pool = |name: &str| {
-        client.engine().request_pool(&PoolRequest { network: Some(name.into()), ..PoolRequest::default() }).map(drop)
+        client
+            .engine()
+            .runtimes()
+            .request_pool(&PoolRequest { network: Some(name.into()), ..PoolRequest::default() })
+            .map(drop)
     };
     let inspect = |name: &str| client.engine().network(name).map(drop);
     let attach = |name: &str| client.attach(name, name).map(drop);

@@ -39,10 +39,10 @@ pub(crate) fn connect_docker(
     let id = network.repeat(64);
     let driver = fixture.engine.network(network).unwrap().driver.to_string();
     let docker = RuntimeNetwork { id: id.clone(), existing: Some(network.into()), spec: spec(&driver, "", &[], &[]) };
-    fixture.engine.bind_network(&docker).unwrap();
+    fixture.engine.runtimes().bind_network(&docker).unwrap();
     let request = RuntimeEndpoint { sysctls: "net.ipv4.conf.IFNAME.arp_ignore=2".into(), ..RuntimeEndpoint::default() };
-    let assigned = fixture.engine.create_endpoint(&id, network, &request).unwrap();
-    let joined = fixture.engine.join_endpoint(network, &sandbox.path).unwrap();
+    let assigned = fixture.engine.runtimes().create_endpoint(&id, network, &request).unwrap();
+    let joined = fixture.engine.runtimes().join_endpoint(network, &sandbox.path).unwrap();
     let staged = fixture.kernel().host_link(&joined.link.parse().unwrap()).unwrap().unwrap();
     let lower = fixture.kernel().host_link_by_index(staged.lower.unwrap()).unwrap().unwrap();
     let link = Link {
@@ -111,7 +111,7 @@ fn containers_get_the_same_interfaces_back() {
             assert_eq!(fixture.kernel().sysctls(&Netns::Sandbox(sandboxes[0].clone()), tag)["ipv4/arp_ignore"], "2");
         }
         for endpoint in &["a", "b"] {
-            fixture.engine.delete_endpoint(endpoint).unwrap();
+            fixture.engine.runtimes().delete_endpoint(endpoint).unwrap();
         }
         assert_eq!(fixture.links_in(&sandboxes[0]).is_empty(), is_docker);
     }

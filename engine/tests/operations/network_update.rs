@@ -333,18 +333,19 @@ fn docker_pool_outlives_a_range_update() {
     let fixture = TestEngine::new();
     let subnet = Some("10.1.0.0/24".into());
     let range = Some("10.1.0.16/28".into());
-    let pool = fixture.engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
+    let pool =
+        fixture.engine.runtimes().request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
     let spec = NetworkSpec { ip_ranges: Vec::new(), ..definition("macvlan", &[]) };
     let mut request = RuntimeNetwork { id: "d".repeat(64), spec, ..RuntimeNetwork::default() };
-    fixture.engine.bind_network(&request).unwrap();
+    fixture.engine.runtimes().bind_network(&request).unwrap();
     for (range, first) in [("range:10.1.0.64/26", "10.1.0.64/24"), ("range:10.1.0.128/26", "10.1.0.128/24")] {
         update(&fixture.engine, range).unwrap();
-        assert_eq!(fixture.engine.request_address(&pool, None, false).unwrap().to_string(), first);
+        assert_eq!(fixture.engine.runtimes().request_address(&pool, None, false).unwrap().to_string(), first);
     }
-    fixture.engine.unbind_network(&request.id).unwrap();
+    fixture.engine.runtimes().unbind_network(&request.id).unwrap();
 
     request.spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
-    fixture.engine.bind_network(&request).unwrap();
+    fixture.engine.runtimes().bind_network(&request).unwrap();
     for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5"] {
         assert_error(&update(&fixture.engine, request).unwrap_err(), ErrorCode::UpdateRejected, &["--ipam-driver"]);
     }

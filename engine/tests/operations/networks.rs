@@ -299,12 +299,12 @@ fn docker_network_with_parent_cannot_use_a_default_pool() {
         ("eth0", Some("172.19.0.0/24"), Some("172.19.0.1"), true),
     ] {
         let fixture = host_on_lan();
-        let chosen = || fixture.engine.request_pool(&PoolRequest::default()).unwrap().id.subnet.to_string();
+        let chosen = || fixture.engine.runtimes().request_pool(&PoolRequest::default()).unwrap().id.subnet.to_string();
         let mut spec = spec("macvlan", "n", &[&subnet.map_or_else(chosen, str::to_owned)], &parent(link));
         spec.gateways.extend(gateway.map(str::to_owned));
         spec.labels.extend(subnet.map(|_| (DOCKER_IPAM_LABEL.to_owned(), "default".to_owned())));
         let request = RuntimeNetwork { id: "d".repeat(64), spec, ..RuntimeNetwork::default() };
-        let result = fixture.engine.bind_network(&request).map(drop).map_err(|e| e.code());
+        let result = fixture.engine.runtimes().bind_network(&request).map(drop).map_err(|e| e.code());
         let expected = if is_accepted { Ok(()) } else { Err(model::ErrorCode::InvalidSubnet) };
         assert_eq!(result, expected, "{link} {subnet:?} {gateway:?}");
     }
@@ -322,10 +322,10 @@ fn docker_ipam_must_reserve_floating_ips() {
         }
         spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
         let mut request = RuntimeNetwork { id: "d".repeat(64), existing, spec };
-        let error = fixture.engine.bind_network(&request).unwrap_err();
+        let error = fixture.engine.runtimes().bind_network(&request).unwrap_err();
         assert!(error.to_string().contains("--aux-address"), "{error}");
         request.spec.aux_addresses.insert("vip".into(), "10.1.0.9".into());
-        fixture.engine.bind_network(&request).unwrap();
+        fixture.engine.runtimes().bind_network(&request).unwrap();
     }
 }
 

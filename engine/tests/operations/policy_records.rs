@@ -215,7 +215,7 @@ fn label_that_looks_secret_is_recorded_only_if_a_policy_selects_by_it() {
     let start = |name: &str, labels: &[(&str, &str)]| {
         let id = host.attach("lan", name).unwrap().id;
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        host.engine().describe_container(&id, Some(&labels), false, None).unwrap();
+        host.engine().runtimes().describe_container(&id, Some(&labels), false, None).unwrap();
         id
     };
     let view = |id: &EndpointId| host.engine().endpoints().into_iter().find(|endpoint| endpoint.id == *id).unwrap();
@@ -250,7 +250,7 @@ fn value_that_no_selector_can_name_isolates_nobody_once_an_older_record_is_corre
     let endpoint = EndpointSpec { owner: Some(owner), container, ..EndpointSpec::default() };
     let id = host.attach_as("lan", "audit", endpoint).unwrap().id;
     let labels = [("routing.key".to_owned(), "orders.*".to_owned())].into();
-    let describe = || host.engine().describe_container(&id, Some(&labels), false, None).unwrap();
+    let describe = || host.engine().runtimes().describe_container(&id, Some(&labels), false, None).unwrap();
     describe();
 
     apply(host, &document("p", "containerSelector: {matchLabels: {routing.key: orders.created.eu}}")).unwrap();
@@ -258,7 +258,7 @@ fn value_that_no_selector_can_name_isolates_nobody_once_an_older_record_is_corre
         cluster.await_sync();
         host.engine().policies().sync(0).unwrap();
         assert_eq!(host.engine().endpoints().iter().filter(|endpoint| endpoint.policy.is_some()).count(), expected);
-        assert_eq!(host.engine().unlabeled_containers().len(), expected);
+        assert_eq!(host.engine().runtimes().unlabeled_containers().len(), expected);
         // Another host judges by the record in the store.
         until!(apply_again(other).warnings.concat().contains("hidden as secrets") == (expected > 0));
     };

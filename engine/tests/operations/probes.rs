@@ -21,7 +21,7 @@ fn eth0() -> model::LinkName {
 fn bind_docker(fixture: &TestEngine, subnets: &[&str]) -> String {
     let network =
         RuntimeNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("macvlan", "", subnets, LAN) };
-    fixture.engine.bind_network(&network).unwrap();
+    fixture.engine.runtimes().bind_network(&network).unwrap();
     network.id
 }
 
@@ -137,14 +137,14 @@ fn docker_avoids_external_addresses_with_any_ipam_driver() {
     assert_eq!(join(&fixture, "n", None).unwrap(), "192.0.2.2");
     let network = bind_docker(&fixture, NET);
     add_device(&fixture, "192.0.2.3", "02:00:00:00:00:03");
-    let reserved = fixture.engine.request_address(&NET[0].parse().unwrap(), None, false);
+    let reserved = fixture.engine.runtimes().request_address(&NET[0].parse().unwrap(), None, false);
     assert_eq!(reserved.unwrap().to_string(), "192.0.2.4/24");
     add_device(&fixture, "192.0.2.5", "02:00:00:00:00:05");
-    let created = fixture.engine.create_endpoint(&network, "e1", &RuntimeEndpoint::default());
+    let created = fixture.engine.runtimes().create_endpoint(&network, "e1", &RuntimeEndpoint::default());
     assert_eq!(created.unwrap().addr, "192.0.2.6/24".parse().ok());
     add_device(&fixture, "192.0.2.200", "02:00:00:00:00:c8");
     let local = RuntimeEndpoint { addr: "192.0.2.200/24".parse().ok(), ..RuntimeEndpoint::default() };
-    let error = fixture.engine.create_endpoint(&network, "e2", &local).unwrap_err();
+    let error = fixture.engine.runtimes().create_endpoint(&network, "e2", &local).unwrap_err();
     assert_error(&error, ErrorCode::AddressInUse, &["02:00:00:00:00:c8", "--ipam-driver trunkline"]);
 }
 
@@ -157,7 +157,7 @@ fn exhausted_pool_recovers_when_device_leaves() {
     }
     fixture.create(&spec("macvlan", "n", small, LAN)).unwrap();
     bind_docker(&fixture, small);
-    let request_address = || fixture.engine.request_address(&small[0].parse().unwrap(), None, false);
+    let request_address = || fixture.engine.runtimes().request_address(&small[0].parse().unwrap(), None, false);
     assert_eq!(request_address().unwrap_err().code(), ErrorCode::PoolExhausted);
     fixture.kernel().remove_neighbor(&eth0(), "192.0.2.4".parse().unwrap());
     assert_eq!(request_address().unwrap().to_string(), "192.0.2.4/29");
@@ -197,7 +197,8 @@ fn static_address_is_available_after_device_leaves() {
     fixture.create(&spec("macvlan", "n", NET, LAN)).unwrap();
     assert_eq!(join(&fixture, "n", None).unwrap(), "192.0.2.3");
     bind_docker(&fixture, NET);
-    let request_address = || fixture.engine.request_address(&NET[0].parse().unwrap(), "192.0.2.2".parse().ok(), false);
+    let request_address =
+        || fixture.engine.runtimes().request_address(&NET[0].parse().unwrap(), "192.0.2.2".parse().ok(), false);
     assert_eq!(request_address().unwrap_err().kind(), Kind::Conflict);
     fixture.kernel().remove_neighbor(&eth0(), "192.0.2.2".parse().unwrap());
     assert_eq!(request_address().unwrap().to_string(), "192.0.2.2/24");

@@ -51,7 +51,7 @@ fn network(driver: &str, options: &[(&str, &str)]) -> NetworkSpec {
 /// Creates a Docker network that selects the network `existing`, or else creates or joins the one that `spec` names.
 fn bind(host: &TestHost, existing: Option<&str>, spec: &NetworkSpec) -> Result<(), Error> {
     let request = RuntimeNetwork { id: "d".into(), existing: existing.map(Into::into), spec: spec.clone() };
-    host.engine().bind_network(&request).map(drop)
+    host.engine().runtimes().bind_network(&request).map(drop)
 }
 
 #[test]

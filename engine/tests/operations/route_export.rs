@@ -87,7 +87,7 @@ fn docker_container_is_exported_while_it_has_its_interface() {
     connect_docker(&fixture, "a", &fixture.sandbox("c"), "eth3", true);
     until!(exported(&fixture).len() == 1);
     assert_eq!(restart(&mut fixture), 0);
-    fixture.engine.delete_endpoint("a").unwrap();
+    fixture.engine.runtimes().delete_endpoint("a").unwrap();
     assert_eq!(exported(&fixture), NONE);
 }
 

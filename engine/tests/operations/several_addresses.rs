@@ -76,15 +76,15 @@ fn docker_pools_of_one_subnet_become_its_ranges() {
     let pools = ["10.1.0.8/32", "10.1.0.16/32"].map(|range| {
         let request =
             PoolRequest { subnet: Some(SUBNETS[0].into()), range: Some(range.into()), ..PoolRequest::default() };
-        fixture.engine.request_pool(&request).unwrap().id
+        fixture.engine.runtimes().request_pool(&request).unwrap().id
     });
     for pool in &pools {
-        fixture.engine.request_address(pool, "10.1.0.1".parse().ok(), true).unwrap();
+        fixture.engine.runtimes().request_address(pool, "10.1.0.1".parse().ok(), true).unwrap();
     }
     let gateways = vec!["10.1.0.1".into(); 2];
     let spec = NetworkSpec { gateways, ..spec("macvlan", "n", &[SUBNETS[0]; 2], LAN) };
-    fixture.engine.bind_network(&RuntimeNetwork { id: "1".repeat(64), existing: None, spec }).unwrap();
-    let next = |pool| fixture.engine.request_address(pool, None, false).map(|address| address.to_string());
+    fixture.engine.runtimes().bind_network(&RuntimeNetwork { id: "1".repeat(64), existing: None, spec }).unwrap();
+    let next = |pool| fixture.engine.runtimes().request_address(pool, None, false).map(|address| address.to_string());
     let mut allocated = [next(&pools[0]).unwrap(), next(&pools[0]).unwrap()];
     allocated.sort();
     assert_eq!(allocated, ["10.1.0.16/24", "10.1.0.8/24"]);

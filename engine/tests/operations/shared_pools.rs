@@ -81,7 +81,7 @@ fn networks_with_one_pool_never_share_an_address() {
     cluster.await_sync();
 
     let pool = LAN[0].parse().unwrap();
-    let request = |host: &TestHost| host.engine().request_address(&pool, "10.9.0.53".parse().ok(), false);
+    let request = |host: &TestHost| host.engine().runtimes().request_address(&pool, "10.9.0.53".parse().ok(), false);
     request(host).unwrap();
     cluster.await_sync();
     assert_eq!(request(&cluster.hosts[0]).unwrap_err().code(), ErrorCode::AddressInUse);

@@ -280,7 +280,7 @@ fn run_and_remove(host: &TestHost, web: &mut TestContainer) -> Vec<IpNet> {
         web.start(host).unwrap();
         web.stop(host);
     }
-    host.engine().container_removed(&web.name, false);
+    host.engine().runtimes().container_removed(&web.name, false);
     web.addresses.clone()
 }
 
@@ -335,7 +335,7 @@ fn container_of_a_removed_network_outranks_jobs_on_another_network() {
 fn job_does_not_get_the_lease_of_a_removed_container() {
     let (host, mut web, before) = Case { client: Docker29, is_static: false, is_standalone: true }.start(DHCP);
     web.stop(&host);
-    host.engine().container_removed("web", false);
+    host.engine().runtimes().container_removed("web", false);
 
     let mut job = TestContainer::new("job", Docker29, DHCP);
     assert_ne!(job.start(&host).unwrap(), before, "the server offers its lowest free address");

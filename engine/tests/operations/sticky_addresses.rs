@@ -97,17 +97,18 @@ fn docker_static_addresses_are_reused_last_after_restart() {
         existing: Some("n".into()),
         spec: spec("macvlan", "", &["192.0.2.0/29"], LAN),
     };
-    fixture.engine.bind_network(&network).unwrap();
+    fixture.engine.runtimes().bind_network(&network).unwrap();
     let start = |fixture: &TestEngine, container: &str, ip: Option<&str>| {
-        let address = fixture.engine.request_address(&pool, ip.map(|ip| ip.parse().unwrap()), false).unwrap();
+        let address =
+            fixture.engine.runtimes().request_address(&pool, ip.map(|ip| ip.parse().unwrap()), false).unwrap();
         let ipnet::IpNet::V4(addr) = address else { unreachable!() };
         let requested = trunkline_engine::RuntimeEndpoint { addr: Some(addr), ..Default::default() };
-        fixture.engine.create_endpoint(&network.id, container, &requested).unwrap();
+        fixture.engine.runtimes().create_endpoint(&network.id, container, &requested).unwrap();
         address.addr().to_string()
     };
     let stop = |fixture: &TestEngine, container: &str, address: &str| {
-        fixture.engine.delete_endpoint(container).unwrap();
-        fixture.engine.release_address(&pool, address.parse().unwrap()).unwrap();
+        fixture.engine.runtimes().delete_endpoint(container).unwrap();
+        fixture.engine.runtimes().release_address(&pool, address.parse().unwrap()).unwrap();
     };
     start(&fixture, "named", Some("192.0.2.3"));
     assert_eq!([start(&fixture, "a", None), start(&fixture, "b", None)], ["192.0.2.2", "192.0.2.4"]);

@@ -37,10 +37,10 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     host.attach("n", "c").unwrap();
     let id = "d".repeat(64);
     let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: spec("overlay", "", &[], &[]) };
-    host.engine().bind_network(&binding).unwrap();
-    host.engine().create_endpoint(&id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
+    host.engine().runtimes().bind_network(&binding).unwrap();
+    host.engine().runtimes().create_endpoint(&id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
     let sandbox = host.sandbox("docker");
-    host.engine().join_endpoint(&"e".repeat(64), &sandbox.path).unwrap();
+    host.engine().runtimes().join_endpoint(&"e".repeat(64), &sandbox.path).unwrap();
     let before = links(host);
     let local = host.local_endpoints();
 
@@ -77,10 +77,10 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     // Switching back succeeds after `trunkline store import --replace`, and all running endpoints keep their links. The
     // import discards stale local records, such as that of a Docker container re-created with the same address.
     let engine = host.engine();
-    engine.leave_endpoint(&"e".repeat(64)).unwrap();
-    engine.delete_endpoint(&"e".repeat(64)).unwrap();
-    engine.create_endpoint(&id, &"f".repeat(64), &RuntimeEndpoint::default()).unwrap();
-    engine.join_endpoint(&"f".repeat(64), &sandbox.path).unwrap();
+    engine.runtimes().leave_endpoint(&"e".repeat(64)).unwrap();
+    engine.runtimes().delete_endpoint(&"e".repeat(64)).unwrap();
+    engine.runtimes().create_endpoint(&id, &"f".repeat(64), &RuntimeEndpoint::default()).unwrap();
+    engine.runtimes().join_endpoint(&"f".repeat(64), &sandbox.path).unwrap();
     engine.create_network(&spec("overlay", "gone", &["10.7.0.0/24"], &[])).unwrap();
     copy_records(
         cluster.server.store().as_ref(),

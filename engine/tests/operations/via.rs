@@ -40,8 +40,9 @@ fn gateway_moves_between_hosts_and_its_address_is_never_allocated() {
 fn docker_network_must_be_internal_and_use_trunklines_ipam() {
     let fixture = TestEngine::new();
     fixture.create(&private(&[("via", "10.9.0.2")])).unwrap();
-    let bind =
-        |spec| fixture.engine.bind_network(&RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec });
+    let bind = |spec| {
+        fixture.engine.runtimes().bind_network(&RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec })
+    };
     let external = NetworkSpec { internal: false, ..private(&[]) };
     assert_error(&bind(external).unwrap_err(), ErrorCode::InvalidOption, &["--internal"]);
     let dockers = NetworkSpec { labels: [(DOCKER_IPAM_LABEL.into(), "default".into())].into(), ..private(&[]) };

@@ -77,7 +77,7 @@ pub(super) fn create_endpoint(
         ..from_docker
     };
 
-    let assigned = engine.create_endpoint(&request.network, &request.endpoint, &endpoint_request)?;
+    let assigned = engine.runtimes().create_endpoint(&request.network, &request.endpoint, &endpoint_request)?;
     if let Some(lookup) = lookup {
         for name in endpoint_request.candidates.iter().filter_map(|candidate| candidate.name.as_ref()) {
             lookup.joining(name, &networks);
@@ -193,7 +193,7 @@ pub(super) fn join(
         lookup.name_endpoint(&request.network, &request.endpoint);
     }
 
-    let mut link = engine.join_endpoint(&request.endpoint, Path::new(&request.sandbox))?;
+    let mut link = engine.runtimes().join_endpoint(&request.endpoint, Path::new(&request.sandbox))?;
     if let Some((lookup, name)) = lookup.zip(link.may_use_bridge.as_ref())
         && lookup.needs_bridge(name)
     {
@@ -234,7 +234,7 @@ pub(super) fn join_response(link: JoinedLink) -> JoinResponse {
 /// Handles `EndpointOperInfo`. Docker 28 and later call it between moving the interfaces and starting the process.
 pub(super) fn describe(engine: &Engine, body: &[u8]) -> Response {
     if let Ok(request) = read::<Reference>(body) {
-        engine.sync_endpoint(&request.endpoint);
+        engine.runtimes().sync_endpoint(&request.endpoint);
     }
     response(&json!({ "Value": {} }))
 }

@@ -52,7 +52,7 @@ pub(crate) const NULL_POOL: &str = "0.0.0.0/0";
 /// is exempt from that check. It also makes Docker 29 accept any `--ip`.
 fn request_pool(engine: &Engine, session: &Session, body: &[u8]) -> Result<Response, Error> {
     let request = pool_request(read(body)?);
-    let pool = engine.request_pool(&request)?;
+    let pool = engine.runtimes().request_pool(&request)?;
     let subnet = pool.id.subnet;
 
     let is_on_lan = request.network.is_some() || (!request.ipv6 && session.expects_lan());
@@ -169,7 +169,7 @@ pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, Error> {
 fn release_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: AddressRequest = read(body)?;
     let id = pool(&request.pool)?;
-    engine.release_pool(&id)?;
+    engine.runtimes().release_pool(&id)?;
     Ok(response(&json!({})))
 }
 
@@ -185,7 +185,7 @@ fn request_address(
     let respond = |found: IpNet| Ok(response(&json!({ "Address": found.to_string(), "Data": {} })));
     let is_gateway = request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
     if is_gateway {
-        let gateway = engine.request_address(&pool.id, address, is_gateway)?;
+        let gateway = engine.runtimes().request_address(&pool.id, address, is_gateway)?;
         return respond(gateway);
     }
 
@@ -204,7 +204,7 @@ fn request_address(
         found.unwrap_or(Configuration { container, ..Configuration::default() })
     });
     if let (Some(named), [network]) = (&named, &networks[..]) {
-        engine.delete_superseded_endpoints(&network.id, &named.container)?;
+        engine.runtimes().delete_superseded_endpoints(&network.id, &named.container)?;
     }
 
     let may_return = leasing.is_some() || networks.iter().any(|network| network.has_previous_addresses);
@@ -221,7 +221,7 @@ fn request_address(
     };
 
     let found = match (leasing, address) {
-        (Some(network), Some(IpAddr::V4(address))) => engine.request_static_address(&network, address)?,
+        (Some(network), Some(IpAddr::V4(address))) => engine.runtimes().request_static_address(&network, address)?,
         (Some(network), _) => {
             let request = match &named {
                 Some(named) => endpoint::configured_request(named)?,
@@ -229,7 +229,7 @@ fn request_address(
             };
             lease_address(engine, lookup, &network, RuntimeEndpoint { candidates, ..request })?.into()
         }
-        (None, _) => engine.request_container_address(&pool.resolve(&networks), address, &candidates)?,
+        (None, _) => engine.runtimes().request_container_address(&pool.resolve(&networks), address, &candidates)?,
     };
 
     if let Some(named) = named {
@@ -246,17 +246,17 @@ fn lease_address(
     mut request: RuntimeEndpoint,
 ) -> Result<Ipv4Net, engine::Error> {
     let starting = request.candidates.clone();
-    let is_server_queued = || match (lookup, engine.stopped_dhcp_server(network)) {
+    let is_server_queued = || match (lookup, engine.runtimes().stopped_dhcp_server(network)) {
         (Some(lookup), Some(server)) => lookup.is_queued(&server, &starting),
         _ => false,
     };
 
     request.precedes_dhcp_server = is_server_queued();
-    let leased = engine.lease_address(network, &request);
+    let leased = engine.runtimes().lease_address(network, &request);
     // The server may have been started a moment later.
     if leased.is_err() && !request.precedes_dhcp_server && is_server_queued() {
         request.precedes_dhcp_server = true;
-        return engine.lease_address(network, &request);
+        return engine.runtimes().lease_address(network, &request);
     }
     leased
 }
@@ -268,8 +268,8 @@ fn release_address(engine: &Engine, session: &Session, body: &[u8]) -> Result<Re
         let pool = DockerPool::parse(&request.pool)?;
         let networks = engine.bound_networks();
         match networks.iter().find(|network| pool.is_leased_on(network)) {
-            Some(network) => engine.cancel_lease(&network.id, address),
-            None => engine.release_address(&pool.resolve(&networks), address)?,
+            Some(network) => engine.runtimes().cancel_lease(&network.id, address),
+            None => engine.runtimes().release_address(&pool.resolve(&networks), address)?,
         }
     }
     Ok(response(&json!({})))

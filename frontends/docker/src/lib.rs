@@ -164,8 +164,8 @@ fn activate(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin) {
         lookup.plugin_activated();
     }
     match plugin {
-        Plugin::Network(kind) => engine.runtime_started(Some(kind)),
-        Plugin::Ipam => engine.runtime_started(None),
+        Plugin::Network(kind) => engine.runtimes().runtime_started(Some(kind)),
+        Plugin::Ipam => engine.runtimes().runtime_started(None),
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) fn named_networks(
 
     for network in networks.iter().filter(|network| network.needs_name) {
         let Some(name) = network.name.clone().or_else(|| lookup?.network_name(network)) else { continue };
-        match engine.name_network(&network.id, &name) {
+        match engine.runtimes().name_network(&network.id, &name) {
             Ok(()) => {}
             Err(error) if error.code() == ErrorCode::NetworkMismatch || error.kind() == Kind::Invalid => {
                 return Err(error.into());

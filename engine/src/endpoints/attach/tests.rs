@@ -69,7 +69,7 @@ fn attach_as(host: &TestHost, runtime: Option<Runtime>, sandbox: &SandboxPath) -
     let endpoint = EndpointSpec { network: "n".into(), ..EndpointSpec::default() };
     match runtime {
         Some(Runtime::Docker) => {
-            host.engine.create_endpoint("bound", "container", &RuntimeEndpoint::default()).map(drop)
+            host.engine.runtimes().create_endpoint("bound", "container", &RuntimeEndpoint::default()).map(drop)
         }
         Some(runtime) => {
             let owner = Some(Owner { runtime, container: "container".into(), ifname: "eth0".into() });
@@ -100,7 +100,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
             host.network(driver, "n", options);
             let spec = NetworkSpec { driver: driver.into(), ..NetworkSpec::default() };
             let binding = RuntimeNetwork { id: "bound".into(), existing: Some("n".into()), spec };
-            host.engine.bind_network(&binding).unwrap();
+            host.engine.runtimes().bind_network(&binding).unwrap();
             let sandbox = host.kernel.add_namespace(Path::new(&format!("/proc/{}/ns/net", std::process::id())));
             let snapshot = || {
                 let mut keys: Vec<_> = host.store.list("").unwrap().0.into_iter().map(|entry| entry.key).collect();

@@ -136,7 +136,7 @@ fn assert_nothing_leaked(cluster: &Cluster) {
     for host in &cluster.hosts {
         until!(host.engine().endpoints().is_empty());
         for network in [SMALL, LARGE] {
-            host.engine().unbind_network(&network.docker_id()).unwrap();
+            host.engine().runtimes().unbind_network(&network.docker_id()).unwrap();
         }
     }
     first.engine().prune_networks().unwrap();

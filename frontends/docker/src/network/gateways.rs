@@ -46,7 +46,7 @@ pub(super) fn keep_only_named(engine: &Engine, session: &Session, request: &mut 
                  gateway={address} if that is a router behind the tunnel"
             )));
         }
-        if super::is_foreign(data) || engine.has_chosen_gateway(gateway) {
+        if super::is_foreign(data) || engine.runtimes().has_chosen_gateway(gateway) {
             data.gateway.clear();
         }
     }
@@ -62,7 +62,8 @@ pub(super) fn clear_placeholders(engine: &Engine, kind: DriverKind, request: &mu
         if gateway != gateway.trunc() || gateway.prefix_len() + 1 == gateway.max_prefix_len() {
             continue;
         }
-        if kind == DriverKind::Overlay || Subnet::bare(gateway).is_tiny() || engine.has_chosen_gateway(gateway) {
+        let is_chosen = engine.runtimes().has_chosen_gateway(gateway);
+        if kind == DriverKind::Overlay || Subnet::bare(gateway).is_tiny() || is_chosen {
             data.gateway.clear();
         }
     }

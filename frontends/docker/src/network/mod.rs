@@ -43,15 +43,15 @@ pub(crate) fn call(
         "CreateNetwork" => create_network(engine, session, lookup, kind, body)?,
         "DeleteNetwork" => {
             let request: Reference = read(body)?;
-            engine.unbind_network(&request.network)?;
+            engine.runtimes().unbind_network(&request.network)?;
         }
         "DeleteEndpoint" => {
             let request: Reference = read(body)?;
-            engine.delete_endpoint(&request.endpoint)?;
+            engine.runtimes().delete_endpoint(&request.endpoint)?;
         }
         "Leave" => {
             let request: Reference = read(body)?;
-            engine.leave_endpoint(&request.endpoint)?;
+            engine.runtimes().leave_endpoint(&request.endpoint)?;
         }
         _ => return Ok(Response::Unknown),
     }
@@ -130,7 +130,7 @@ fn create_network(
 
     let mut request = network(kind, request)?;
     naming::expect_name(engine, lookup, &mut request)?;
-    engine.bind_network(&request)?;
+    engine.runtimes().bind_network(&request)?;
     if let Some(lookup) = lookup {
         lookup.network_created();
     }

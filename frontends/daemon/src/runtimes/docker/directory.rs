@@ -129,7 +129,7 @@ impl Directory {
             }
             changes.insert(id, container);
         }
-        names.engine.update_docker_directory(changes);
+        names.engine.runtimes().update_docker_directory(changes);
         result
     }
 }

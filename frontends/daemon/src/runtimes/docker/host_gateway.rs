@@ -25,7 +25,7 @@ pub(super) fn publish(engine: &Engine) {
         Ok(file) => serde_json::from_reader(BufReader::new(File::from(file))).unwrap_or_default(),
         Err(_) => Value::Null,
     };
-    engine.set_host_gateway(&parse(&arguments, &file));
+    engine.runtimes().set_host_gateway(&parse(&arguments, &file));
 }
 
 /// Combines both sources, which Docker does not allow to have the same setting.

@@ -112,7 +112,8 @@ impl Starts {
             }
         }
 
-        engine.set_runtime_findings(self.pending.lock().values().filter_map(|start| start.problem.clone()).collect());
+        let findings = self.pending.lock().values().filter_map(|start| start.problem.clone()).collect();
+        engine.runtimes().set_runtime_findings(findings);
         result
     }
 

@@ -133,7 +133,7 @@ impl DockerNames {
         // Compose keeps a failed hook for its logs, but never starts it again, so it needs no address.
         if aliases.member().is_hook() && objects::is_stopped(&found.state.status) {
             let is_automatic = true;
-            self.engine.container_removed(id, is_automatic);
+            self.engine.runtimes().container_removed(id, is_automatic);
         }
         self.name_endpoints(&found, inherited.as_ref(), &aliases)
     }
@@ -141,7 +141,10 @@ impl DockerNames {
     fn publish_ports(&self, found: &ContainerDetails, is_lan_only: bool) -> io::Result<()> {
         let published = found.bound_ports();
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
-            self.engine.publish_ports(&settings.endpoint, &published, is_lan_only).map_err(io::Error::other)?;
+            self.engine
+                .runtimes()
+                .publish_ports(&settings.endpoint, &published, is_lan_only)
+                .map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -150,7 +153,7 @@ impl DockerNames {
     ///
     /// Docker saves a container when it has started, with the IDs of its endpoints, so this is no guess.
     pub(super) fn name_from_files(&self) -> io::Result<()> {
-        let mut endpoints = self.engine.bound_containers();
+        let mut endpoints = self.engine.runtimes().bound_containers();
         endpoints.retain(|_, bound| !bound.is_identified);
         if endpoints.is_empty() {
             return Ok(());
@@ -191,6 +194,7 @@ impl DockerNames {
 
             let aliases = aliases.of_endpoint(network, settings);
             self.engine
+                .runtimes()
                 .name_endpoint(&settings.endpoint, &container, &aliases, Some(&labels))
                 .map_err(io::Error::other)?;
         }
@@ -247,7 +251,7 @@ impl DockerNames {
         self.publishing.lock().remove(id);
         self.remove_notes(id);
         let is_automatic = self.auto_removed.lock().remove(id);
-        self.engine.container_removed(id, is_automatic);
+        self.engine.runtimes().container_removed(id, is_automatic);
     }
 
     /// Returns the IDs of the containers that have a note.
@@ -290,7 +294,7 @@ impl DockerNames {
             Some(found) => Some(self.client.own_labels(&found.image, &found.labels)?),
             None => None,
         };
-        self.engine.name_endpoint(endpoint, &container, &[], labels.as_ref()).map_err(io::Error::other)
+        self.engine.runtimes().name_endpoint(endpoint, &container, &[], labels.as_ref()).map_err(io::Error::other)
     }
 
     /// Runs `lookup` for a plugin request, unless Docker is booting or has stopped responding.
@@ -390,7 +394,7 @@ impl docker::Lookup for DockerNames {
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {
-        let Some(bound) = self.engine.bound_containers().remove(endpoint) else { return };
+        let Some(bound) = self.engine.runtimes().bound_containers().remove(endpoint) else { return };
         if bound.container.name.is_none() || bound.needs_identity {
             self.try_lookup(|| self.name_from_network(network, endpoint, bound.needs_identity));
         }

@@ -32,7 +32,7 @@ pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> io::Result<JoinHand
     let (_, events) = engine.subscribe_events(None);
     let (described, wakeups) = mpsc::sync_channel(1);
     let projects = podman_projects::start(Arc::clone(&engine), Client::new(socket.clone()), wakeups)?;
-    engine.set_unanswered_containers(&BTreeSet::new());
+    engine.runtimes().set_unanswered_containers(&BTreeSet::new());
 
     thread::Builder::new().name("podman-labels".into()).spawn(move || {
         watch(&engine, &Client::new(socket), events, described);
@@ -46,7 +46,7 @@ fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber, describe
     let mut results: BTreeMap<EndpointId, (Result<(), ErrorKind>, Instant)> = BTreeMap::new();
     let mut inspected: BTreeSet<EndpointId> = BTreeSet::new();
     loop {
-        let pending = engine.unlabeled_containers();
+        let pending = engine.runtimes().unlabeled_containers();
         results.retain(|endpoint, _| pending.contains_key(endpoint));
         // Connecting starts Podman's service, so each endpoint gets only one response.
         let mut due = Vec::from_iter(&pending);
@@ -65,9 +65,9 @@ fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber, describe
             }
             let failed =
                 results.iter().filter(|(_, (result, _))| result.is_err_and(|kind| kind != ErrorKind::WouldBlock));
-            engine.set_unanswered_containers(&failed.map(|(endpoint, _)| endpoint.clone()).collect());
+            engine.runtimes().set_unanswered_containers(&failed.map(|(endpoint, _)| endpoint.clone()).collect());
         } else {
-            engine.set_unanswered_containers(&pending.keys().cloned().collect());
+            engine.runtimes().set_unanswered_containers(&pending.keys().cloned().collect());
             read_capabilities(engine, &pending, &mut inspected);
         }
 
@@ -112,7 +112,7 @@ fn read_capabilities(engine: &Engine, pending: &BTreeMap<EndpointId, Name>, insp
             continue;
         }
         let Some(net_admin) = engine::podman_has_net_admin(container) else { continue };
-        match engine.describe_container(endpoint, None, net_admin, None) {
+        match engine.runtimes().describe_container(endpoint, None, net_admin, None) {
             Ok(()) => {
                 inspected.insert(endpoint.clone());
             }
@@ -133,7 +133,7 @@ fn copy_details(engine: &Engine, client: &Client, endpoint: &EndpointId, contain
     }
 
     let net_admin = details.host_config.has_net_admin();
-    engine.describe_container(endpoint, Some(&labels), net_admin, Some(chosen)).map_err(io::Error::other)
+    engine.runtimes().describe_container(endpoint, Some(&labels), net_admin, Some(chosen)).map_err(io::Error::other)
 }
 
 /// Removes the servers from the resolv.conf at `path` through which queries would bypass the `chosen` ones, such as

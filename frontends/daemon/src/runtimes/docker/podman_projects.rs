@@ -34,7 +34,7 @@ fn watch(engine: &Engine, client: &Client, described: &Receiver<()>) {
     let mut seen = None;
     let mut settled = Instant::now() + SETTLE_TIME;
     loop {
-        let mut members = engine.podman_project_members();
+        let mut members = engine.runtimes().podman_project_members();
         let pause = if members.is_empty() { Duration::MAX } else { POLL_INTERVAL };
         let modified = engine::podman_containers_modified();
         if std::mem::replace(&mut seen, modified) != modified {
@@ -57,7 +57,8 @@ fn watch(engine: &Engine, client: &Client, described: &Receiver<()>) {
             }
             // Without the API, earlier names stay reserved, and an empty list ends the wait for the first ones.
             if (result.is_ok() || !is_known)
-                && let Err(error) = engine.record_project_names(&endpoint, result.as_ref().cloned().unwrap_or_default())
+                && let Err(error) =
+                    engine.runtimes().record_project_names(&endpoint, result.as_ref().cloned().unwrap_or_default())
             {
                 tracing::debug!(%error, "failed to record the names in a project of Podman");
             }

@@ -77,7 +77,7 @@ struct Work {
 
 impl Work {
     fn new(names: Arc<DockerNames>) -> Self {
-        let has_containers = !names.engine.bound_containers().is_empty()
+        let has_containers = !names.engine.runtimes().bound_containers().is_empty()
             || !names.failed_starts.ids().is_empty()
             || !names.starts.is_empty();
         let is_used = has_containers || !names.engine.bound_networks().is_empty();
@@ -201,7 +201,7 @@ impl Work {
             return result;
         }
 
-        let endpoints = self.names.engine.bound_containers();
+        let endpoints = self.names.engine.runtimes().bound_containers();
         if endpoints.values().any(|bound| bound.container.id.is_none() || !bound.is_identified) {
             // Wait before reconnecting, in case Docker closes every connection.
             self.should_connect = kernel::docker::may_be_asked(&self.names.client.socket);
@@ -212,11 +212,11 @@ impl Work {
 
     /// Queues the containers that have an endpoint or may have failed to get one, and catches up on removals.
     fn list_containers(&mut self) -> io::Result<()> {
-        let mut removed = self.names.engine.stopped_containers();
+        let mut removed = self.names.engine.runtimes().stopped_containers();
         let mut noted = self.names.noted_containers();
         let include_stopped = true;
         let listed = self.names.client.containers(include_stopped)?;
-        let endpoints = self.names.engine.bound_containers();
+        let endpoints = self.names.engine.runtimes().bound_containers();
         for container in listed {
             removed.remove(&container.id);
             noted.remove(&container.id);
@@ -233,7 +233,7 @@ impl Work {
         }
 
         self.directory.queue_published();
-        self.names.engine.containers_missing(&removed);
+        self.names.engine.runtimes().containers_missing(&removed);
         for id in &noted {
             self.names.remove_notes(id);
         }
@@ -283,7 +283,7 @@ impl Work {
     fn forget_docker(&mut self) {
         self.stream = None;
         self.is_subscribed = false;
-        self.names.engine.set_runtime_findings(Vec::new());
+        self.names.engine.runtimes().set_runtime_findings(Vec::new());
         for id in &self.names.failed_starts.ids() {
             self.names.failed_starts.remove(id);
         }
@@ -295,7 +295,7 @@ impl Work {
     fn remove_abandoned_endpoints(&mut self) {
         let DockerNames { engine, client, .. } = &*self.names;
         let mut unlisted = BTreeSet::new();
-        for (id, bound) in engine.bound_containers() {
+        for (id, bound) in engine.runtimes().bound_containers() {
             let Some(network) = &bound.pending_on else { continue };
             let Ok(network) = client.network(network) else { continue };
             if network.containers.values().all(|listed| listed.endpoint != id) {
@@ -304,7 +304,7 @@ impl Work {
         }
 
         for endpoint in unlisted.intersection(&self.unlisted) {
-            match engine.delete_endpoint(endpoint) {
+            match engine.runtimes().delete_endpoint(endpoint) {
                 Ok(()) => tracing::info!(endpoint, "removed an endpoint that Docker does not have"),
                 Err(error) => tracing::warn!(endpoint, %error, "failed to remove an abandoned endpoint; will retry"),
             }
@@ -318,7 +318,7 @@ impl Work {
         let mut result = Ok(());
         for network in self.names.engine.bound_networks().iter().filter(|network| network.needs_name) {
             let Some(name) = self.names.read_network_name(network)? else { continue };
-            let Err(error) = self.names.engine.name_network(&network.id, &name) else { continue };
+            let Err(error) = self.names.engine.runtimes().name_network(&network.id, &name) else { continue };
 
             if error.code() == ErrorCode::NetworkMismatch {
                 // Retrying does not resolve a conflict. It is reported again whenever a container starts.
