@@ -29,6 +29,9 @@ pub struct Choices {
     /// The ports that `--port` had named for the `excluded` services. In a shared namespace, such a port could
     /// otherwise be attributed to another container, whose URL would then open the excluded service.
     pub excluded_ports: BTreeMap<String, u16>,
+    /// The web port of each service that did not listen on its likeliest port when it was exposed, but on this one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub listening_ports: BTreeMap<String, u16>,
     /// The ports of the host that the user has named, by name.
     pub ports: BTreeMap<String, WebPort>,
     /// The names among `ports` that forward nothing, each with the container that the user has left out and that was
@@ -81,6 +84,7 @@ impl Default for Choices {
             chosen: BTreeMap::new(),
             excluded: BTreeSet::new(),
             excluded_ports: BTreeMap::new(),
+            listening_ports: BTreeMap::new(),
             ports: BTreeMap::new(),
             refused_ports: BTreeMap::new(),
             containers: BTreeMap::new(),
@@ -227,6 +231,7 @@ impl Choices {
             self.history.retain(|key, _| is_needed(key));
             self.identities.retain(|key, _| is_needed(key));
             self.urls.retain(|key, _| is_needed(key));
+            self.listening_ports.retain(|key, _| is_needed(key));
         }
     }
 }

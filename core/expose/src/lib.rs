@@ -39,6 +39,7 @@ mod container;
 mod given;
 mod history;
 mod host_ports;
+mod listening;
 mod lost;
 mod moves;
 mod names;

@@ -94,6 +94,7 @@ impl Choices {
         self.names.remove(key);
         self.history.remove(key);
         self.sidecars.remove(key);
+        self.listening_ports.remove(key);
     }
 
     /// Moves the records of the service `old` to the key `new`.
@@ -105,6 +106,7 @@ impl Choices {
 
         move_entry(&mut self.chosen, old, new);
         move_entry(&mut self.excluded_ports, old, new);
+        move_entry(&mut self.listening_ports, old, new);
         move_entry(&mut self.containers, old, new);
         move_entry(&mut self.identities, old, new);
         move_entry(&mut self.names, old, new);

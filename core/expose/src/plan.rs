@@ -1,6 +1,6 @@
 //! Decides which containers get an endpoint, and with which ports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::web::WebPort;
@@ -9,7 +9,7 @@ use model::{Endpoint, Labels, NetworkId, PortProtocol, PublishedPorts};
 use crate::choices::Selection;
 use crate::container::EXPOSE_LABEL;
 use crate::sidecars::Group;
-use crate::{Choices, Container, Listener, Namespace, host_ports, names, ports, sidecars};
+use crate::{Choices, Container, Listener, Namespace, host_ports, listening, names, ports, sidecars};
 
 /// The parts of the LAN network on this host that `trunkline expose` has not added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub struct Lan {
     pub addresses: BTreeSet<IpAddr>,
     /// The host's sockets. They matter only for stopped services, and for containers on the host's network.
     pub listeners: Vec<Listener>,
+    /// The TCP ports on which running containers listen, by their IDs. They are read only for a command.
+    pub open_ports: BTreeMap<String, BTreeSet<u16>>,
 }
 
 impl Lan {
@@ -242,7 +244,11 @@ fn choose_port(
             // When an application is added behind a VPN container, the newly published port could become the best guess
             // for this one, and change the page at its URL. Prefer the port that the URL already leads to.
             let kept = sidecars::kept_port(container, choices).and_then(|port| ports::find(published, port));
-            kept.or_else(|| ports::guess(published, &[container, owner]))
+            let noted = choices.listening_ports.get(&container.key()).and_then(|port| ports::find(published, *port));
+            // An offer shows the port that the command would note.
+            let offered =
+                if selection == Selection::None { listening::guess(container, owner, published, lan) } else { None };
+            kept.or(noted).or(offered).or_else(|| ports::guess(published, &[container, owner]))
         }
     };
     if web.is_none() && selection != Selection::Named {

@@ -66,6 +66,15 @@ struct Candidate {
 /// Returns the likely web port among the `published` ports of a container. `programs` are that container and the
 /// owner of its namespace.
 pub(crate) fn guess(published: &[PublishedPorts], programs: &[&Container]) -> Option<WebPort> {
+    guess_among(published, programs, |_| true)
+}
+
+/// Works like [`guess`], but only for the container's ports that `is_eligible` accepts.
+pub(crate) fn guess_among(
+    published: &[PublishedPorts],
+    programs: &[&Container],
+    is_eligible: impl Fn(u16) -> bool,
+) -> Option<WebPort> {
     let mut candidates = Vec::new();
     for ports in published.iter().filter(|ports| ports.protocol == PortProtocol::Tcp && ports.count < MIN_POOL_SIZE) {
         for (host, port) in ports.host_ports().zip(ports.endpoint_ports()) {
@@ -73,7 +82,7 @@ pub(crate) fn guess(published: &[PublishedPorts], programs: &[&Container]) -> Op
             let is_for_peers = port >= FIRST_USER_PORT
                 && Scheme::of_port(port) == Scheme::Http
                 && has_port(published, PortProtocol::Udp, port);
-            if is_for_peers || is_something_else(port, programs) {
+            if is_for_peers || is_something_else(port, programs) || !is_eligible(port) {
                 continue;
             }
             let scheme = scheme_of(host, port);

@@ -4,6 +4,7 @@
 
 mod changes;
 mod kept;
+mod listening;
 mod names;
 mod ports;
 mod requests;

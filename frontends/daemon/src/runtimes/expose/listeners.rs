@@ -1,6 +1,6 @@
 //! Follows the host's own sockets, which show whose a port is if no runtime publishes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -73,4 +73,23 @@ impl Listeners {
         self.containers = containers;
         self.read_at = Some(now);
     }
+}
+
+/// Returns the TCP ports on which each running container listens beyond its loopback interface, by its ID.
+pub(super) fn open_ports(containers: &[Container]) -> BTreeMap<String, BTreeSet<u16>> {
+    let mut all = BTreeMap::new();
+    // A container with a single port leaves no choice, and a sidecar lists none of its own.
+    let has_choice = |container: &&Container| match container.namespace {
+        Namespace::Own => container.published.iter().map(|ports| usize::from(ports.count)).sum::<usize>() > 1,
+        Namespace::SharedWith(_) => true,
+        Namespace::Host => false,
+    };
+    for container in containers.iter().filter(has_choice) {
+        let Some(pid) = container.pid else { continue };
+        let Ok(namespace) = kernel::Namespace::open(format!("/proc/{pid}/ns/net").as_ref(), None) else { continue };
+        let Ok(mut sockets) = probe::path::liveness::tcp_listeners(&namespace) else { continue };
+        sockets.retain(|bound| !bound.ip().to_canonical().is_loopback());
+        all.insert(container.id.clone(), sockets.iter().map(|bound| bound.port()).collect());
+    }
+    all
 }

@@ -69,6 +69,8 @@ struct Failure {
 /// The containers of all runtimes.
 #[derive(Debug, Clone, Default)]
 struct Listing {
+    /// The value of [`expose::Lan::open_ports`].
+    open_ports: BTreeMap<String, BTreeSet<u16>>,
     containers: Vec<Container>,
     /// The runtimes that have listed their containers.
     known: BTreeSet<Runtime>,
@@ -203,6 +205,7 @@ impl Exposer {
         let idle: BTreeMap<_, _> =
             self.progress.lock().idle_since.iter().map(|(id, since)| (id.clone(), since.elapsed())).collect();
         let mut lan = exposed.lan(&choices.network);
+        lan.open_ports.clone_from(&listing.open_ports);
         lan.listeners = self.listeners.lock().current(&listing.containers, &lan, !idle.is_empty());
 
         HostSnapshot {
@@ -229,6 +232,7 @@ impl Exposer {
             let result = if inventory.is_running() { inventory.read_all() } else { Ok(()) };
             listing.add(&inventory, result);
         }
+        listing.open_ports = listeners::open_ports(&listing.containers);
         listing
     }
 
