@@ -82,6 +82,8 @@ await step(session, "explain draws a working path and a broken one", async () =>
     const row = await stop("Container c1").boundingBox();
     return marker && row && Math.hypot(marker.x + marker.width / 2 - row.x, marker.y - row.y) < row.height / 2;
   });
+  // The first one only leaves the field.
+  await page.keyboard.press("Escape");
   await page.keyboard.press("Escape");
 });
 

@@ -53,6 +53,8 @@ async function largeCluster() {
     await shown(verdict.getByRole("list", { name: "Evidence" }).getByText("-A INPUT"));
     await shown(verdict.getByRole("button", { name: "Copy iptables -D INPUT" }));
     await shown(map.getByText("Fails here: Firewall"));
+    // The first one only leaves the field.
+    await page.keyboard.press("Escape");
     await page.keyboard.press("Escape");
   });
 

@@ -103,6 +103,36 @@ await signedIn("a result belongs to the form above it", async ({ page, panel, ma
   assert.deepEqual(await Promise.all(fields.map((field) => field.inputValue())), ["api-1", "redis-1", "8080"]);
 });
 
+await signedIn("explain gets the plain name unless that is ambiguous", async ({ server, page, panel, search }) => {
+  const { hosts, networks } = server.topology;
+  for (const network of networks.slice(0, 2)) attach(server.topology, "both", hosts[0]!, network).id += network.name;
+  for (const [index, network] of networks.slice(0, 2).entries()) {
+    attach(server.topology, "twin", hosts[index]!, network).id += network.name;
+  }
+  await page.reload();
+  await shown(page.getByRole("button", { name: "Explain", exact: true }));
+  const from = panel.getByRole("combobox", { name: "From" });
+  const to = panel.getByRole("combobox", { name: "To", exact: true });
+  for (const [query, action, field, expected] of [
+    ["both", () => button(page, "Explain from here").click(), from, "both"],
+    ["both", () => button(page, "Explain to here").click(), to, "both"],
+    ["both", () => page.keyboard.press("e"), from, "both"],
+    ["twin.app", () => button(page, "Explain from here").click(), from, "twin.app"],
+  ] as const) {
+    await search(query);
+    await action();
+    await until(async () => (await field.inputValue()) === expected);
+    // The first Escape only leaves the field.
+    await page.keyboard.press("Escape");
+    await shown(field);
+  }
+  await to.fill("both");
+  const options = await page
+    .locator("#destinations option")
+    .evaluateAll((all) => all.map((it) => it.getAttribute("value")));
+  assert.deepEqual(options, ["both", ...networks.slice(0, 2).map(({ name }) => `both.${name}`)]);
+});
+
 await signedIn("a corrected form waits for the probes of the earlier one", async ({ server, page, panel }) => {
   // Like the daemon, this refuses a second `explain` while one runs.
   let isBusy = false;
@@ -237,6 +267,18 @@ await signedIn("the address map keeps its subnet", async ({ page, stop }) => {
   await page.getByText("10.10.0.0/16").click();
   for (const name of ["List", "Addresses"]) await tab(page, name).click();
   await shown(subnet(page, "10.10.0.0/16"));
+});
+
+await signedIn("the address map follows a search, and has its own sort", async ({ page, search }) => {
+  await tab(page, "List").click();
+  await button(page, "Name").click();
+  await tab(page, "Addresses").click();
+  await shown(page.getByRole("region", { name: "Address map of 172.20.0.0/22" }));
+  await button(page, "Used by").click();
+  await search("192.168.0.1");
+  await shown(page.getByRole("region", { name: "Address map of 192.168.0.0/22" }));
+  await tab(page, "List").click();
+  assert.equal(await page.getByRole("columnheader", { name: "Name" }).getAttribute("aria-sort"), "ascending");
 });
 
 await scenario("the services keep their filter and sort", generateServer(30), "", async ({ page, server, title }) => {

@@ -83,6 +83,7 @@ test("search accepts what the page and `endpoint ls` print", () => {
     [redis.id.slice(0, 12), ...cells].join("   "),
     "redis.app",
     "cache.app.internal",
+    "cache.app.internal.",
     "redis.dns.trunkline",
     "redis · app · host2",
     "redis.app:6379",

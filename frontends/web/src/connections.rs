@@ -27,7 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Time that the last request of a connection has to finish, even if the client does not read the response.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(40);
+const DRAIN_TIMEOUT: Duration = crate::relay::EXPLAIN_TIMEOUT.saturating_add(REQUEST_TIMEOUT);
 
 /// Maximum size of a request's headers, in bytes. Browsers also send the cookies of other servers on the same host.
 const MAX_HEADER_BYTES: usize = 32 << 10;

@@ -27,8 +27,11 @@ const MAX_BODY: usize = 4096;
 /// Time that a client has to send its request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time that the daemon has to respond, including the wait for a connection. `explain` can take 25 seconds.
+/// Time that the daemon has to respond, including the wait for a connection.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The same for `explain`, which sends probes for up to 45 seconds, and then waits for the hosts' last answers.
+pub(crate) const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Maximum number of connections to the daemon, which allows each user 32.
 const MAX_DAEMON_CONNECTIONS: usize = 16;
@@ -58,12 +61,12 @@ pub(crate) fn routes(socket: &Path) -> Router {
 }
 
 async fn topology(State(daemon): State<Arc<Daemon>>, headers: HeaderMap) -> Response {
-    daemon.relay(Method::GET, path::TOPOLOGY, &headers, Bytes::new()).await
+    daemon.relay(Method::GET, path::TOPOLOGY, &headers, Bytes::new(), DAEMON_TIMEOUT).await
 }
 
 /// Returns the statistics of the cluster with a token, and otherwise those of this host.
 async fn stats(State(daemon): State<Arc<Daemon>>, headers: HeaderMap) -> Response {
-    daemon.relay(Method::GET, path::STATS, &headers, Bytes::new()).await
+    daemon.relay(Method::GET, path::STATS, &headers, Bytes::new(), DAEMON_TIMEOUT).await
 }
 
 async fn explain(State(daemon): State<Arc<Daemon>>, request: Request) -> Response {
@@ -74,7 +77,7 @@ async fn explain(State(daemon): State<Arc<Daemon>>, request: Request) -> Respons
 
     // The body is read first, so that a slow client does not occupy a connection to the daemon.
     match timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY)).await {
-        Ok(Ok(body)) => daemon.relay(Method::POST, path::EXPLAIN, &parts.headers, body).await,
+        Ok(Ok(body)) => daemon.relay(Method::POST, path::EXPLAIN, &parts.headers, body, EXPLAIN_TIMEOUT).await,
         Ok(Err(_)) => {
             let message = format!("request body is incomplete or exceeds the limit of {MAX_BODY} bytes");
             error::rejection(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::RequestTooLarge, &message)
@@ -86,17 +89,22 @@ async fn explain(State(daemon): State<Arc<Daemon>>, request: Request) -> Respons
 }
 
 impl Daemon {
-    /// Sends a request to the daemon and returns its response, or 502 Bad Gateway if there is none.
-    async fn relay(&self, method: Method, path: &str, headers: &HeaderMap, body: Bytes) -> Response {
-        let reason = match timeout(DAEMON_TIMEOUT, self.exchange(method, path, headers, body)).await {
-            Ok(Ok(response)) => return response,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "timed out".to_owned(),
-        };
-
-        let message =
-            format!("failed to reach the daemon: {reason}; hint: check that it is running and serves public.sock");
-        error::rejection(StatusCode::BAD_GATEWAY, ErrorCode::DaemonUnreachable, &message)
+    /// Sends a request to the daemon and returns its response, or an error if there is none within `limit`.
+    async fn relay(&self, method: Method, path: &str, headers: &HeaderMap, body: Bytes, limit: Duration) -> Response {
+        match timeout(limit, self.exchange(method, path, headers, body)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => {
+                let hint = "check that it is running and serves public.sock";
+                let message = format!("failed to reach the daemon: {error}; hint: {hint}");
+                error::rejection(StatusCode::BAD_GATEWAY, ErrorCode::DaemonUnreachable, &message)
+            }
+            // A daemon that is not running refuses the connection at once.
+            Err(_) => {
+                let hint = "the hosts may be busy, so try again";
+                let message = format!("the request did not finish within {} seconds; hint: {hint}", limit.as_secs());
+                error::rejection(StatusCode::GATEWAY_TIMEOUT, ErrorCode::Busy, &message)
+            }
+        }
     }
 
     async fn exchange(
@@ -125,5 +133,25 @@ impl Daemon {
         // Buffering releases the daemon's connection even if the browser reads slowly.
         let body = to_bytes(Body::new(body), usize::MAX).await?;
         Ok(response.body(Body::from(body))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_daemon_is_told_from_a_dead_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let daemon = Daemon { socket: directory.path().join("public.sock"), connections: Semaphore::new(1) };
+        let headers = HeaderMap::new();
+        let explain = |limit| daemon.relay(Method::POST, path::EXPLAIN, &headers, Bytes::new(), limit);
+        assert_eq!(explain(EXPLAIN_TIMEOUT).await.status(), StatusCode::BAD_GATEWAY);
+
+        let _silent = tokio::net::UnixListener::bind(&daemon.socket).unwrap();
+        let response = explain(Duration::from_millis(1)).await;
+        assert_eq!(response.status(), StatusCode::GATEWAY_TIMEOUT);
+        let body = to_bytes(response.into_body(), MAX_BODY).await.unwrap();
+        assert!(String::from_utf8_lossy(&body).contains(r#""busy""#), "{body:?}");
     }
 }

@@ -4,7 +4,8 @@ import type { ExplainRequest, Report } from "./explain.ts";
 import { getToken } from "./token.ts";
 
 const POLL_TIMEOUT_MS = 15_000;
-const EXPLAIN_TIMEOUT_MS = 90_000;
+/** Longer than the server waits for the daemon, so that its more precise message arrives. */
+const EXPLAIN_TIMEOUT_MS = 130_000;
 
 /** A failed request. `status` is the HTTP status, or 0 if no response arrived. */
 export class ApiError extends Error {

@@ -190,6 +190,18 @@ function subjectsOf({ object, name, reported_by }: Finding, hosts: HostItem[]): 
 export const countContainers = (endpoints: EndpointItem[]) =>
   new Set(endpoints.map(({ data }) => `${data.host}/${data.runtime}/${data.name}`)).size;
 
+/**
+ * Returns what to call a container or host in `explain`. A container's slug would select one of its networks, which
+ * the other end may not be on, so it is used only if the plain name is ambiguous.
+ */
+export function explainName(cluster: Cluster, item: Item): string {
+  if (item.kind !== "endpoint") return item.slug;
+  const { name } = item.data;
+  const isHost = name === "host" || cluster.hosts.some((host) => host.name === name);
+  const namesakes = cluster.endpoints.filter(({ data }) => data.name === name);
+  return isHost || countContainers(namesakes) > 1 ? item.slug : name;
+}
+
 /** Finds an object by its slug or by a prefix of its ID. */
 export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): Item | undefined {
   const items: Item[] = cluster[`${kind}s`];

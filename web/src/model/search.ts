@@ -61,8 +61,8 @@ function stateWords(item: Item): string[] {
 
 /** Returns a function that scores an object against one word: 0 for no match, and more for a better one. */
 function scorer(word: string): (item: Item) => number {
-  // The word can be a URL, or have a port.
-  const [host] = hostAndPort(word);
+  // The word can be a URL, have a port, or end with the dot of an absolute name.
+  const host = hostAndPort(word)[0].replace(/(?<=[a-z])\.$/, "");
   const address = parseAddress(host);
   const [written, prefix] = [parseAddress(withoutPrefixLength(host)), parseBlock(word)];
   // With host bits, as in 10.20.0.4/26, a prefix stands for that one address.

@@ -3,7 +3,7 @@
 import { Route } from "lucide-react";
 import type { Policy } from "../api/topology.ts";
 import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster.ts";
-import { carrierLabel, countContainers } from "../model/cluster.ts";
+import { carrierLabel, countContainers, explainName } from "../model/cluster.ts";
 import { bandwidthLabel, formatPorts, isolationLabel, multicastLabel, reservedFor } from "../model/features.ts";
 import { dateTime, plural } from "../model/format.ts";
 import { healthLabel, isLocked, isSilent } from "../model/health.ts";
@@ -36,12 +36,14 @@ export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
       <PanelHeader icon={<ItemIcon item={item} />} title={item.name} subtitle={subtitle} />
       {item.kind !== "network" && (
         <div className="panel-actions">
-          <button className="button" onClick={() => openExplain(item.slug, "")}>
+          <button className="button" onClick={() => openExplain(explainName(cluster, item), "")}>
             <Route /> Explain from here
           </button>
           <button
             className="button"
-            onClick={() => openExplain("", (item.kind === "endpoint" && item.data.urls[0]) || item.slug)}
+            onClick={() =>
+              openExplain("", (item.kind === "endpoint" && item.data.urls[0]) || explainName(cluster, item))
+            }
           >
             Explain to here
           </button>

@@ -2,7 +2,7 @@
 
 import { ArrowUpDown, Lock, Route } from "lucide-react";
 import { type SubmitEvent, useEffect, useMemo, useRef, useState } from "react";
-import type { Cluster } from "../model/cluster.ts";
+import { type Cluster, explainName } from "../model/cluster.ts";
 import { hostAndPort, isUrl, joinPort, splitPort } from "../model/destination.ts";
 import { search } from "../model/search.ts";
 import { showDialog } from "../state/display.ts";
@@ -16,12 +16,28 @@ import { PanelHeader } from "./Sections.tsx";
 
 const MAX_SUGGESTIONS = 12;
 
+/** Returns the names that match `query`, each with a label. A container on several networks also has one for each. */
+function suggest(cluster: Cluster, query: string): [string, string][] {
+  const labels = new Map<string, string>();
+  for (const item of search([...cluster.endpoints, ...cluster.hosts], query).slice(0, MAX_SUGGESTIONS)) {
+    const name = explainName(cluster, item);
+    const endpoints = item.kind === "endpoint" ? item.host.endpoints.filter(({ data }) => data.name === name) : [];
+    if (endpoints.length > 1) {
+      labels.set(name, endpoints.map(({ network }) => network.name).join(", "));
+      labels.set(item.slug, describeItem(item));
+    } else {
+      labels.set(name, describeItem(item));
+    }
+  }
+  return [...labels];
+}
+
 function Suggestions({ id, cluster, query }: { id: string; cluster: Cluster; query: string }) {
-  const items = useMemo(() => search([...cluster.endpoints, ...cluster.hosts], query), [cluster, query]);
+  const suggestions = useMemo(() => suggest(cluster, query), [cluster, query]);
   return (
     <datalist id={id}>
-      {items.slice(0, MAX_SUGGESTIONS).map((item) => (
-        <option key={item.id} value={item.slug} label={describeItem(item)} />
+      {suggestions.map(([name, label]) => (
+        <option key={name} value={name} label={label} />
       ))}
     </datalist>
   );

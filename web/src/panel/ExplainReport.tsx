@@ -24,7 +24,9 @@ function Evidence({ lines }: { lines: string[] }) {
     lines.length > 0 && (
       <ul className="evidence" aria-label="Evidence">
         {lines.map((line, index) => (
-          <li key={index}>{line}</li>
+          <li key={index}>
+            <Message text={line} />
+          </li>
         ))}
       </ul>
     )

@@ -2,20 +2,40 @@
 
 import { Search } from "lucide-react";
 import { type KeyboardEvent, useEffect, useMemo, useState } from "react";
+import { blockAround, contains, formatBlock, parseAddress, parseBlock } from "../model/addresses.ts";
 import type { Cluster, Item } from "../model/cluster.ts";
-import { plural } from "../model/format.ts";
+import { plural, withoutPrefixLength } from "../model/format.ts";
 import { healthLabel } from "../model/health.ts";
 import { search } from "../model/search.ts";
-import { select } from "../state/route.ts";
+import { type Route, navigate, selecting, useRoute } from "../state/route.ts";
 import { Dialog, closeDialog } from "../ui/Controls.tsx";
 import { HealthBadge } from "../ui/Health.tsx";
 import { ItemIcon, KIND_LABELS, describeItem } from "../ui/Item.tsx";
 
 const MAX_RESULTS = 40;
 
-function choose(item: Item) {
+/** Selects `item`. The address map moves to its network, and to the address in `query` if there is one. */
+function choose(item: Item, query: string) {
   closeDialog();
-  select(item);
+  const isAddressMap = useRoute.getState().view === "addresses";
+  const subnet = isAddressMap ? subnetOf(item, query) : undefined;
+  navigate({ ...selecting(item), ...subnet });
+}
+
+function subnetOf(item: Item, query: string): Pick<Route, "subnet" | "block"> | undefined {
+  if (item.kind === "host") return undefined;
+  const network = item.kind === "endpoint" ? item.network : item;
+  const wanted = [withoutPrefixLength(query.trim()), ...(item.kind === "endpoint" ? item.addresses : [])];
+  for (const address of wanted.flatMap((text) => parseAddress(text) ?? [])) {
+    for (const { prefix } of network.data.subnets) {
+      const whole = parseBlock(prefix);
+      if (!whole || !contains(whole, address)) continue;
+      const block = blockAround(address, Math.max(whole.length, address.bits - 8));
+      return { subnet: `${network.slug}/${prefix}`, block: formatBlock(block) };
+    }
+  }
+  const [first] = network.data.subnets;
+  return first && { subnet: `${network.slug}/${first.prefix}`, block: null };
 }
 
 export function SearchDialog({ cluster }: { cluster: Cluster }) {
@@ -31,7 +51,7 @@ export function SearchDialog({ cluster }: { cluster: Cluster }) {
   const onKeyDown = (event: KeyboardEvent) => {
     if (event.key === "ArrowDown") setPosition((active + 1) % results.length || 0);
     else if (event.key === "ArrowUp") setPosition((active + results.length - 1) % results.length || 0);
-    else if (event.key === "Enter" && results[active]) choose(results[active]);
+    else if (event.key === "Enter" && results[active]) choose(results[active], query);
     else return;
     event.preventDefault();
   };
@@ -65,7 +85,7 @@ export function SearchDialog({ cluster }: { cluster: Cluster }) {
             role="option"
             aria-selected={index === active}
             onPointerMove={() => setPosition(index)}
-            onClick={() => choose(item)}
+            onClick={() => choose(item, query)}
           >
             <ItemIcon item={item} />
             <span className="result-name">{item.name}</span>

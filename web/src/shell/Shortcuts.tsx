@@ -2,14 +2,19 @@
 
 import { X } from "lucide-react";
 import { useEffect } from "react";
+import { explainName, findItem } from "../model/cluster.ts";
 import { focusPanel } from "../panel/Panel.tsx";
 import { showDialog, toggleTheme } from "../state/display.ts";
+import { useLive } from "../state/live.ts";
 import { navigate, openExplain, useRoute } from "../state/route.ts";
 import { Dialog, IconButton, closeDialog } from "../ui/Controls.tsx";
 
 function explainSelection() {
   const { panel } = useRoute.getState();
-  if (panel?.kind !== "explain") openExplain(panel && panel.kind !== "network" ? panel.slug : "");
+  if (panel?.kind === "explain") return;
+  const { cluster } = useLive.getState();
+  const item = cluster && panel && panel.kind !== "network" ? findItem(cluster, panel.kind, panel.slug) : undefined;
+  openExplain(cluster && item ? explainName(cluster, item) : "");
 }
 
 const SHORTCUTS = [
@@ -31,7 +36,9 @@ const MAP_KEYS = { "Arrow keys": "Move", Enter: "Select, fold or unfold", "+ −
 function onKeyDown(event: KeyboardEvent) {
   if (event.altKey || document.querySelector("dialog[open]")) return;
   const hasModifier = event.ctrlKey || event.metaKey;
-  const isTyping = event.target instanceof HTMLInputElement && event.key !== "Escape";
+  const isTyping = event.target instanceof HTMLInputElement;
+  // Escape also dismisses a field's suggestions, so it must not discard the form.
+  if (isTyping && event.key === "Escape") return event.target.blur();
   const key = hasModifier ? event.key === "k" && "/" : !isTyping && event.key;
   const shortcut = SHORTCUTS.find((candidate) => candidate.key === key);
   if (!shortcut) return;

@@ -30,6 +30,8 @@ export interface Route {
   table: (typeof TABLES)[number];
   /** The column to sort by, such as `ip-address`. A leading `-` reverses the order. */
   sort: string | null;
+  /** The same for the table of the address map. */
+  order: string | null;
   filter: string;
   /** The subnet that the address map shows, as `NETWORK/PREFIX`. */
   subnet: string | null;
@@ -48,6 +50,7 @@ function parse(fragment: string): Route {
     panel: kind ? { kind, slug: params.get(kind) ?? "" } : params.has("from") ? explain : null,
     table: TABLES.find((table) => table === params.get("table")) ?? "containers",
     sort: params.get("sort"),
+    order: params.get("order"),
     filter: params.get("filter") ?? "",
     subnet: params.get("subnet"),
     block: params.get("block"),

@@ -100,7 +100,14 @@ function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }
         selected={selected}
         onZoom={(cell) => navigate({ subnet: key, block: formatBlock(zoomToUsed(cell, used)) })}
       />
-      <Table label="Addresses in use" rows={rows} columns={COLUMNS} itemOf={(row) => row.item} selected={selected} />
+      <Table
+        label="Addresses in use"
+        rows={rows}
+        columns={COLUMNS}
+        itemOf={(row) => row.item}
+        selected={selected}
+        sortKey="order"
+      />
     </section>
   );
 }

@@ -24,6 +24,8 @@ interface Props<T> {
   columns: Column<T>[];
   itemOf: (row: T) => Item | undefined;
   selected: Item | undefined;
+  /** The part of the route that keeps the sort order. */
+  sortKey?: "sort" | "order";
 }
 
 function compare(a: string | number | bigint, b: string | number | bigint): number {
@@ -34,8 +36,8 @@ function compare(a: string | number | bigint, b: string | number | bigint): numb
 /** Returns the name of a column in the URL. */
 const keyOf = ({ title }: { title: string }) => title.toLowerCase().replaceAll(" ", "-");
 
-export function Table<T>({ label, rows, columns, itemOf, selected }: Props<T>) {
-  const sort = useRoute((route) => route.sort);
+export function Table<T>({ label, rows, columns, itemOf, selected, sortKey = "sort" }: Props<T>) {
+  const sort = useRoute((route) => route[sortKey]);
   const signOf = (column: Column<T>) => (sort === keyOf(column) ? 1 : sort === `-${keyOf(column)}` ? -1 : 0);
   // New traffic samples do not sort the rows again, so they stay under the pointer.
   const sorted = useMemo(() => {
@@ -53,7 +55,7 @@ export function Table<T>({ label, rows, columns, itemOf, selected }: Props<T>) {
     const direction = sign === 0 ? undefined : ascends ? "ascending" : "descending";
     return (
       <th key={column.title} scope="col" className={column.className} aria-sort={direction}>
-        <button onClick={() => navigate({ sort: (sign === 1 ? "-" : "") + keyOf(column) })}>
+        <button onClick={() => navigate({ [sortKey]: (sign === 1 ? "-" : "") + keyOf(column) })}>
           {column.title} {direction && (ascends ? <ArrowUp /> : <ArrowDown />)}
         </button>
       </th>
