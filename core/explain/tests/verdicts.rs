@@ -220,7 +220,7 @@ fn unexplained_loss_names_the_last_sighting() {
 }
 
 #[test]
-fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
+fn drop_is_not_called_a_policy_if_there_is_none() {
     for table in ["inet trunkline-policy-12345", "inet trunkline-docker-ports", "bridge trunkline-docker-ports"] {
         let block = Block {
             packet: Some((Traced::Probe((address(2), 80).into()), Direction::Request)),
@@ -232,9 +232,9 @@ fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
             fix: None,
         };
         let report = Script { blocks: vec![block], ..Script::new([SENT, RECEIVED], Outcome::Silent) }.run("h2:80");
-        assert_eq!(report.cause, Some(Cause::PolicyDrop), "{report:#?}");
-        assert!(!report.summary.contains("nftables"));
-        assert!(report.fix.unwrap().contains("trunkline policy ls"));
+        assert_eq!(report.cause, Some(Cause::FirewallDrop), "{report:#?}");
+        assert!(report.summary.contains(table), "{report:#?}");
+        assert_eq!(report.fix.unwrap(), "If this persists, run `trunkline check` on h2");
     }
 }
 

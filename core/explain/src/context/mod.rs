@@ -189,14 +189,24 @@ impl<'a> RequestContext<'a> {
 
     /// Returns the instruction to set a network's option, or the reason why Trunkline would reject that.
     pub(crate) fn set_option(&self, network: &str, key: &str, value: &str) -> String {
-        let Err(error) = self.observer.try_option(network, key, value) else {
-            return format!("Run `trunkline network update {network} -o {key}={value}`");
-        };
+        self.set_options(network, &[(key, value)])
+    }
 
-        // `check` uses this text as a hint, so it must not have one of its own.
-        let (reason, hint) = model::split_hint(&error);
-        let remedy = hint.map(|hint| format!(". {}", step::sentence(&hint))).unwrap_or_default();
-        format!("The option {key}={value} would help, but network {network} rejects it: {reason}{remedy}")
+    /// Works like [`Self::set_option`], for options that help only together.
+    pub(crate) fn set_options(&self, network: &str, options: &[(&str, &str)]) -> String {
+        let mut command = format!("trunkline network update {network}");
+        for (key, value) in options {
+            if let Err(error) = self.observer.try_option(network, key, value) {
+                // `check` uses this text as a hint, so it must not have one of its own.
+                let (reason, hint) = model::split_hint(&error);
+                let remedy = hint.map(|hint| format!(". {}", step::sentence(&hint))).unwrap_or_default();
+                return format!(
+                    "The option {key}={value} would help, but network {network} rejects it: {reason}{remedy}"
+                );
+            }
+            command += &format!(" -o {key}={value}");
+        }
+        format!("Run `{command}`")
     }
 
     /// Returns the instruction to run `command` in the namespace at `path`, which is empty for the host.

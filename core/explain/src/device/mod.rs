@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use model::Subject;
 use model::view::EndpointView;
 
+use crate::capture::ProbeCapture;
 use crate::context::RequestContext;
 use crate::lookup::{containers, known, lan};
 use crate::names::mdns::{exposing, missing};
@@ -24,13 +25,13 @@ pub(crate) const DEVICE: &str = "LAN device";
 /// Tests `path`, whose source is any device on the LAN.
 pub(crate) fn test<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Tested {
     let to = path.to.ip();
-    if let Some(endpoint) = lan::endpoint_at(cx, path.entry.as_ref().unwrap_or(&path.destination), to) {
+    if let Some(endpoint) = lan::endpoint_holding(cx, path.entry.as_ref().unwrap_or(&path.destination), to) {
         return simulate(cx, path, endpoint).or_else(|| broken(cx, endpoint)).unwrap_or_else(|| from_host(cx, path));
     }
 
     let is_internal = path.destination.is_container() && cx.inventory.host_with(to).is_none();
     let is_published = cx.route_to(&cx.this_host(), to) == Some(Route::Local);
-    if to.is_loopback() || (is_internal && !is_published && !lan::is_in_subnets(cx, to)) {
+    if to.is_loopback() || (is_internal && !is_published && !lan::is_in_subnets(cx, to) && !is_on_parent(cx, path)) {
         return Tested { steps: vec![internal(cx, path)], verified: false };
     }
 
@@ -43,11 +44,25 @@ pub(crate) fn test<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Teste
     tested
 }
 
+/// Returns whether the destination has its address on a macvlan or ipvlan interface. No record says so if the runtime's
+/// own driver has created that.
+fn is_on_parent(cx: &RequestContext<'_>, path: &Path<'_>) -> bool {
+    let to = path.to.ip();
+    let Some(site) = &path.destination.site else { return false };
+    if cx.inventory.owner(to, &path.source).is_some() {
+        return false;
+    }
+
+    let flow = cx.flow(path.protocol, None, path.to);
+    let (capture, ()) = ProbeCapture::run(cx, &[site.clone()].into(), flow, &[], || ());
+    capture.interfaces().any(|at| at.has(to) && at.shares_parent())
+}
+
 /// Returns the subnet of `to`, and an address in it to which the container can reply.
 ///
 /// An IPv4 subnet has no address that is sure to be free, so the router stands for its devices.
 fn client(endpoint: &EndpointView, to: IpAddr) -> Option<(IpNet, IpAddr)> {
-    let own = endpoint.addresses.iter().find(|own| own.addr() == to);
+    let own = endpoint.addresses.iter().find(|own| own.contains(&to));
     let subnet = own.copied().or(IpNet::new(to, plan::ADVERTISED_PREFIX_LEN).ok())?.trunc();
     if let IpNet::V6(prefix) = subnet
         && prefix.prefix_len() <= plan::ADVERTISED_PREFIX_LEN
@@ -128,16 +143,18 @@ fn from_host<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Tested {
     path.destination = substitute.destination;
 
     let is_here = path.destination.site.as_ref().is_some_and(|site| site.host == cx.inventory.this);
-    let summary = if tested.steps.iter().any(|step| step.cause == Some(Cause::Isolated)) {
+    let isolation = tested.steps.iter().find(|step| step.cause == Some(Cause::Isolated));
+    let (summary, fix) = if let Some(isolation) = isolation {
+        let summary = format!("{}, and a request from the LAN cannot be simulated", isolation.summary);
         tested = Tested::default();
-        format!("A request from the LAN cannot be simulated, and {host} is isolated from {}", path.destination.name)
+        (summary, "Try it on another device, to which that does not apply".to_owned())
     } else if is_here && tested.verified {
-        format!("{host} itself reaches {}, but a firewall may treat other devices differently", path.to)
+        let summary = format!("{host} itself reaches {}, but a firewall may treat other devices differently", path.to);
+        (summary, format!("If it fails on another device, check the firewall of {host}"))
     } else {
         return tested;
     };
     let step = Step::failed(StepKind::Switch, Cause::NotInspected, Place::default(), summary);
-    let fix = format!("If it fails on another device, check the firewall of {host}");
     tested.steps.push(step.with_status(Status::Unknown).with_direction(Direction::Reply).with_fix(fix));
     tested
 }

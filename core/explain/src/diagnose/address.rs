@@ -8,7 +8,7 @@ use crate::capture::{Handoff, Leg, ProbeCapture};
 use crate::context::{Interface, RequestContext};
 use crate::inventory::{PathEnd, Site};
 use crate::lookup::containers;
-use crate::observer::{Outcome, Selector};
+use crate::observer::{Outcome, Selector, Space};
 use crate::{Cause, Direction, Protocol, Status, Step, StepKind};
 
 const DHCP_SERVER_PORT: u16 = 67;
@@ -115,6 +115,19 @@ pub(crate) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {
     let found = containers::on_host(leg.cx, &origin.host, Selector::Address(leg.flow.destination.ip()));
     match found.first().and_then(|found| found.stopped(leg.cx)) {
         Some(step) => step.note(symptom.summary),
-        None => symptom,
+        None => mention_unknown_containers(leg, symptom),
     }
+}
+
+/// Extends the advice for an address that a host asks for in vain, if it may be that of one of its own containers.
+fn mention_unknown_containers(leg: &Leg<'_>, symptom: Step) -> Step {
+    let Some(runtime) = leg.cx.unknown_runtime() else { return symptom };
+    let is_on_lan = leg.capture.interfaces().any(|at| {
+        let is_place = leg.cx.place_of(at) == symptom.place;
+        is_place && at.site.space == Space::Host && leg.capture.is_uplink(at)
+    });
+    let Some(fix) = symptom.fix.clone().filter(|_| is_on_lan) else { return symptom };
+
+    let isolation = "If it is a container on the runtime's own macvlan or ipvlan network, its host cannot reach it";
+    symptom.with_fix(format!("{fix}. {isolation}. {}", runtime.caveat()))
 }

@@ -1,7 +1,7 @@
 //! Firewall rules, traffic control and the kernel's drop counters.
 
 use model::HostId;
-use plan::nft::{host_access, ports};
+use plan::nft::{host_access, ports, sandbox};
 
 use crate::capture::{Leg, ProbeCapture};
 use crate::context::RequestContext;
@@ -88,9 +88,10 @@ fn step(cx: &RequestContext<'_>, site: &Site, state: &State, block: &Block, pack
         _ => format!("The {packet}"),
     };
 
-    if network_policy::is_enforced_by(block) {
+    let host = cx.inventory.host_name(&site.host);
+    // A sandbox has this table only while a policy isolates it.
+    if block.is_ours && block.location.contains(sandbox::NAME_PREFIX) && !cx.inventory.policies.is_empty() {
         let name = cx.name(site);
-        let host = cx.inventory.host_name(&site.host);
         let summary = format!("{subject} is dropped in {name} by network policy enforcement");
         return Step::failed(StepKind::Firewall, Cause::PolicyDrop, cx.place(site), summary)
             .note(format!("{}: {}", block.location, block.rule))
@@ -103,9 +104,14 @@ fn step(cx: &RequestContext<'_>, site: &Site, state: &State, block: &Block, pack
     let action = if block.rejects { "rejected" } else { "dropped" };
     let summary = format!("{subject} is {action} in {} by {}", cx.name(site), block.location);
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
-    let fix = fix_for(cx, site, state, block);
     let step = Step::failed(StepKind::Firewall, cause, cx.place(site), summary).note(block.rule.clone());
-    Step { is_icmp_rule: rule::selects_icmp(&block.rule), ..step }.with_fix(fix)
+    let step = Step { is_icmp_rule: rule::selects_icmp(&block.rule), ..step };
+    if block.is_ours && network_policy::is_enforced_by(block) {
+        return step
+            .note("Trunkline's rules keep containers apart here, and close an interface until its filter is in place")
+            .defer_to_check(format!("If this persists, run `trunkline check` on {host}"));
+    }
+    step.with_fix(fix_for(cx, site, state, block))
 }
 
 fn fix_for(cx: &RequestContext<'_>, site: &Site, state: &State, block: &Block) -> String {

@@ -7,6 +7,7 @@ pub(crate) mod address;
 pub(crate) mod asymmetry;
 mod bridge;
 mod control;
+mod docker_bridge;
 pub(crate) mod exposed;
 mod firewall;
 mod forwarding;
@@ -15,6 +16,7 @@ pub(crate) mod host_access;
 mod interface;
 mod limits;
 mod neighbor;
+mod own_host;
 mod peering;
 pub(crate) mod ports;
 pub(crate) mod published;
@@ -104,6 +106,9 @@ impl Leg<'_> {
         }
 
         if let Some(step) = network_policy::dropped(self).or_else(|| ports::on_lan::closed(self)) {
+            return Some(step);
+        }
+        if let Some(step) = docker_bridge::kept_apart(self) {
             return Some(step);
         }
         let blocked = firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction);

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::MacAddr;
 
-use super::{bridge, control, firewall, forwarding, host_access, routing, subnet, switch, vlan};
+use super::{bridge, control, firewall, forwarding, host_access, own_host, routing, subnet, switch, vlan};
 use crate::capture::{Handoff, Hop, Leg, narrate, trail};
 use crate::context::Interface;
 use crate::inventory::Site;
@@ -107,7 +107,7 @@ pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
     let next_hop = handoff.next_hop();
 
     let found = firewall::traced(leg, |traced, _| traced == Traced::Neighbor(next_hop))
-        .or_else(|| switch::own_host(leg, handoff))
+        .or_else(|| own_host::isolated(leg, handoff))
         .or_else(|| follow(leg, handoff))
         .or_else(|| switch::filters_macs(leg, next_hop))
         .or_else(|| vlan::silent(leg, handoff))

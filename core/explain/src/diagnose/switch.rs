@@ -9,7 +9,6 @@ use crate::capture::{Handoff, Hop, Leg};
 use crate::context::Interface;
 use crate::diagnose::address;
 use crate::inventory::{PathEnd, Site};
-use crate::lookup::lan;
 use crate::observer::{Action, Answer, Class, IcmpError, Route};
 use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind};
 
@@ -39,7 +38,7 @@ pub(super) fn attachment<'a>(leg: &Leg<'a>, end: &PathEnd<'_>) -> Option<(Interf
 }
 
 /// Returns the interface that represents `at` on the LAN, which is another one if it has a guard.
-fn on_lan<'a>(leg: &Leg<'a>, at: Interface<'a>) -> Interface<'a> {
+pub(super) fn on_lan<'a>(leg: &Leg<'a>, at: Interface<'a>) -> Interface<'a> {
     leg.capture.guard_uplink(at).unwrap_or(at)
 }
 
@@ -137,38 +136,6 @@ pub(super) fn misaddressed(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let summary = format!("The device {sender} sends packets for {address} to {used}, but that address is at {right}");
     let step = Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, leg.cx.place_of(parent), summary);
     Some(step.with_fix(format!("Delete the static or stale ARP or neighbor entry for {address} on that device")))
-}
-
-/// Reports traffic between a macvlan or ipvlan interface and its own parent, which the kernel does not deliver.
-pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
-    let next_hop = handoff.next_hop();
-    let host = &handoff.at.site.host;
-    let target = leg.capture.interfaces().find(|at| at.site.host == *host && at.has(next_hop))?;
-    let target = on_lan(leg, target);
-    let sender = on_lan(leg, handoff.at);
-    let (child, parent) = if sender.shares_parent() { (sender, target) } else { (target, sender) };
-    let lower = leg.capture.lower(child)?;
-    if !child.shares_parent() || !lower.is(parent) {
-        return None;
-    }
-
-    let place = leg.cx.place_of(child);
-    let network = place.network.clone()?;
-    let name = leg.cx.name(child.site);
-    let parent_name = leg.cx.name_of(parent);
-    let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
-    let step = Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
-        .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"));
-
-    let fix = match leg.cx.inventory.networks.iter().find(|view| view.name == network) {
-        Some(view) if view.settings.host_access && plan::is_link_local(&next_hop.into()) => {
-            "Use an address that is not link-local".into()
-        }
-        Some(view) if view.settings.host_access => return Some(step.defer_to_check("Run `trunkline check`")),
-        Some(view) => lan::enable_host_access(leg.cx, view),
-        None => leg.cx.set_option(&network, "host_access", "true"),
-    };
-    Some(step.with_fix(fix))
 }
 
 /// Reports two containers on one parent whose mode keeps them apart.

@@ -1,5 +1,7 @@
 //! The places and the ends of a path.
 
+use std::net::IpAddr;
+
 use model::lookup::Lookup;
 use model::view::EndpointView;
 use model::{HostId, NetworkId};
@@ -36,6 +38,8 @@ pub(crate) struct PathEnd<'a> {
     pub(crate) endpoints: Vec<&'a EndpointView>,
     /// Whether the request selected that endpoint.
     pub(crate) pinned: bool,
+    /// The address by which the container was found on its host, because no record lists it.
+    pub(crate) located_at: Option<IpAddr>,
     /// What the runtime knows, if the container was found through it.
     pub(crate) runtime: Option<Found>,
     /// Whether this is a DNS server that only the source uses. Its host must not query it on a container's word.
@@ -51,6 +55,13 @@ impl<'a> PathEnd<'a> {
 
     pub(crate) fn endpoint(&self) -> Option<&'a EndpointView> {
         self.endpoints.first().copied()
+    }
+
+    /// Returns whether this container is known to have `address` on one of its interfaces.
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
+        self.located_at == Some(address)
+            || self.endpoints.iter().any(|endpoint| endpoint.ips().any(|own| own == address))
+            || self.runtime.as_ref().is_some_and(|found| found.container.addresses.contains(&address))
     }
 
     /// Returns whether this is one of the containers that have `name`.

@@ -1,24 +1,24 @@
 //! Turns a request into the paths to test, one for each address of the destination.
 
+mod sender;
 mod several;
 mod verdict;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use model::Family;
 
+use self::sender::{find_source, source_obstacle, without_exposed};
 use crate::context::RequestContext;
 use crate::device::exposed::Exposed;
 use crate::diagnose::ports;
-use crate::inventory::{Found, Inventory, PathEnd};
+use crate::inventory::{Inventory, PathEnd};
 use crate::lookup::floating::Floating;
-use crate::lookup::{containers, known};
-use crate::names::destination::{Candidate, Destination, Search, find_owner};
+use crate::lookup::{containers, floating, known, shared};
+use crate::names::destination::{Candidate, Destination, Search};
 use crate::names::mdns;
-use crate::observer::{Observer, Selector, Space};
+use crate::observer::{Observer, Space};
 use crate::path::{Path, Tested, multicast, processes, source};
-use crate::report::step;
-use crate::request::validate;
 use crate::{Cause, Error, Place, Report, Request, Status, Step, StepKind, Target, Url, Verdict, device, web};
 
 /// Tests whether the request's source can reach its destination, and explains the result.
@@ -94,7 +94,12 @@ fn investigate<'a>(cx: &'a RequestContext<'a>, request: &Request) -> Result<Repo
     let search = Search { cx, source: &path.source, name, family, only_dns: request.dns };
     let candidates = match search.run()? {
         Destination::Addresses(candidates) => candidates,
-        Destination::Missing(steps) => return stop(steps),
+        Destination::Missing(mut steps) => {
+            if let Some(lookup) = steps.last_mut() {
+                shared::correct_lookup(cx, &path.source, name, lookup);
+            }
+            return stop(steps);
+        }
     };
 
     let has_replicas = candidates.windows(2).any(|pair| pair[0].end.name != pair[1].end.name);
@@ -102,8 +107,11 @@ fn investigate<'a>(cx: &'a RequestContext<'a>, request: &Request) -> Result<Repo
         let mut path = Path { destination: end, to: SocketAddr::new(address, target.port), ..path.clone() };
         let remark = source::follow_route(cx, &mut path);
         let mut tested = follow(cx, request, name, &mut path, steps)?;
+        if let Some(step) = tested.steps.iter_mut().find(|step| step.status == Status::Failed) {
+            shared::correct_path(cx, &path.source, &path.destination, (address, own_port(cx, &path)), step);
+        }
         if let Some(lookup) = unresolved {
-            add_failed_lookup(&path, name, lookup, &mut tested);
+            add_failed_lookup(cx, &path, name, lookup, &mut tested);
         }
         let shown = if has_replicas { name } else { &path.destination.name };
         let mut report = verdict::report(cx, &path, shown, tested);
@@ -114,9 +122,26 @@ fn investigate<'a>(cx: &'a RequestContext<'a>, request: &Request) -> Result<Repo
     })
 }
 
+/// Returns the port of the destination's container to which the request's port leads.
+fn own_port(cx: &RequestContext<'_>, path: &Path<'_>) -> u16 {
+    let end = &path.destination;
+    let exposed = end.endpoint().and_then(|endpoint| endpoint.exposed.as_ref());
+    let forward =
+        exposed.zip(path.protocol.with_ports()).and_then(|(it, protocol)| it.forward(protocol, path.to.port()));
+    if let Some(forward) = forward {
+        return forward.service_port;
+    }
+
+    let host = end.site.as_ref().filter(|_| !end.has_address(path.to.ip())).map(|site| &site.host);
+    match host.and_then(|host| cx.inventory.published(host, path.protocol, path.to)) {
+        Some((_, to)) => to.port(),
+        None => cx.inventory.socket_behind(end, path.protocol, path.to).port(),
+    }
+}
+
 /// Adds the failed `lookup` of a container's name to the test of its recorded address. A fault of the path comes first,
 /// because it may also be the cause of that failure.
-fn add_failed_lookup(path: &Path<'_>, name: &str, lookup: Step, tested: &mut Tested) {
+fn add_failed_lookup(cx: &RequestContext<'_>, path: &Path<'_>, name: &str, mut lookup: Step, tested: &mut Tested) {
     let problem = format!("{name} does not resolve in {}", path.source.name);
     let evidence = lookup.summary.clone();
     if tested.steps.iter().any(|step| step.status == Status::Failed) {
@@ -125,6 +150,7 @@ fn add_failed_lookup(path: &Path<'_>, name: &str, lookup: Step, tested: &mut Tes
         return;
     }
 
+    shared::correct_lookup(cx, &path.source, name, &mut lookup);
     let mut step = Step { summary: problem, ..lookup }.note(evidence);
     if tested.verified {
         step = step.note(format!("Its address {} is reachable", path.to.ip()));
@@ -173,7 +199,8 @@ fn follow<'a>(
     let result = test(cx, path)?;
 
     if let Some(symptom) = result.steps.iter().find(|step| step.status == Status::Failed)
-        && let Some(step) = containers::gone(cx, &path.destination, symptom)
+        && let Some(step) =
+            containers::gone(cx, &path.destination, symptom).or_else(|| floating::undeclared(cx, &path.source, address))
     {
         steps.push(step);
         return Ok(Tested { steps, verified: false });
@@ -202,92 +229,6 @@ fn test<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Result<Tested, E
         None if cx.is_from_lan => Ok(device::test(cx, path)),
         None => from_outside(cx, path),
     }
-}
-
-fn find_source<'a>(cx: &RequestContext<'a>, name: &str) -> Result<(PathEnd<'a>, Option<IpAddr>), Error> {
-    if cx.is_from_lan {
-        return Ok((PathEnd::outside(device::DEVICE), None));
-    }
-
-    let this = &cx.inventory.this;
-    if let Ok(address) = name.parse::<IpAddr>() {
-        let address = address.to_canonical();
-        validate(address, None)?;
-        let this = cx.inventory.host(this);
-        if multicast::is_group(address, &this) {
-            return Err(Error::Invalid(format!("cannot send from {address}: it is not a unicast address")));
-        }
-        let holder = Floating::find(cx, address, &this).and_then(|floating| floating.holder(cx));
-        return Ok((holder.unwrap_or_else(|| find_owner(cx, address, &this)), Some(address)));
-    }
-
-    let end = match cx.inventory.named(name)? {
-        // A container that runs here takes precedence, whatever its network.
-        Some(end) if end.endpoint().is_some_and(|endpoint| endpoint.host != *this) => {
-            let mut local = containers::on_host(cx, this, Selector::Name(name.to_owned()));
-            local.retain(Found::is_running);
-            choose_source(cx, name, &local)?.or(Some(end))
-        }
-        Some(end) => Some(end),
-        None => choose_source(cx, name, &containers::search(cx, this, name))?,
-    };
-
-    Ok((end.ok_or_else(|| missing_source(cx, name))?, None))
-}
-
-fn missing_source(cx: &RequestContext<'_>, name: &str) -> Error {
-    let message = format!(
-        "source {name:?} not found: no container or host has that name; hint: check its spelling with \
-         `trunkline endpoint ls`, or use `host` or an IP address"
-    );
-    match cx.unknown_runtime() {
-        Some(runtime) if runtime.is_slow() => runtime.error(name),
-        Some(runtime) => Error::NotFound(format!("{message}. {}", runtime.caveat())),
-        None => Error::NotFound(message),
-    }
-}
-
-/// Replaces an exposed address, which only replies, with its container or its host.
-fn without_exposed<'a>(
-    cx: &RequestContext<'a>,
-    source: PathEnd<'a>,
-    from: Option<IpAddr>,
-) -> Result<PathEnd<'a>, Error> {
-    let Some(exposed) = source.endpoints.iter().find(|endpoint| endpoint.exposed.is_some()) else { return Ok(source) };
-    if let Some(address) = exposed.ips().find(|own| Some(*own) == from) {
-        let hint = format!("use the name {}", source.name);
-        return Err(Error::Invalid(format!(
-            "cannot send from {address}: an exposed address only replies; hint: {hint}"
-        )));
-    }
-
-    match containers::details(cx, &source) {
-        Some(found) => Ok(found.end(cx)),
-        None if exposed.runtime().is_none() => Ok(cx.inventory.host(&exposed.host)),
-        None => Err(match cx.unknown_runtime() {
-            Some(runtime) => runtime.error(&source.name),
-            None => Error::NotFound(format!("container {} not found; hint: check that it is running", source.name)),
-        }),
-    }
-}
-
-/// Returns the only running container among those that match `name`, or else a stopped one.
-fn choose_source<'a>(cx: &RequestContext<'a>, name: &str, matches: &[Found]) -> Result<Option<PathEnd<'a>>, Error> {
-    let running: Vec<&Found> = matches.iter().filter(|found| found.is_running()).collect();
-    if running.len() > 1 {
-        let names = step::list(running.iter().map(|found| &found.container.name));
-        return Err(Error::Invalid(format!(
-            "{name} matches several containers: {names}; hint: use one of these names"
-        )));
-    }
-    Ok(matches.first().map(|found| found.end(cx)))
-}
-
-/// Reports a source that cannot send to `destination` at all. It needs no network to reach itself.
-fn source_obstacle(cx: &RequestContext<'_>, source: &PathEnd<'_>, destination: &str) -> Option<Step> {
-    let found = source.runtime.as_ref()?;
-    let is_itself = destination == "localhost" || destination.parse().is_ok_and(|own: IpAddr| own.is_loopback());
-    if is_itself { found.stopped(cx) } else { found.obstacle(cx) }
 }
 
 /// Replaces a host with the container that publishes the port, and puts the endpoint that has the address first.

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use model::HostId;
 use model::view::{EndpointView, NetworkView};
 
+use super::containers::MAX_SEARCHED_HOSTS;
 use crate::context::RequestContext;
 use crate::inventory::PathEnd;
 use crate::observer::{Answer, Query, Space};
@@ -33,7 +34,7 @@ impl<'a> Floating<'a> {
         let hosts: BTreeSet<&HostId> = network.endpoints.iter().map(|endpoint| &endpoint.host).collect();
         let mut holders = Vec::new();
         for host in &hosts {
-            if let Some(holder) = holder_on(cx, host, network, address) {
+            if let Some(holder) = holder_in(cx, cx.ask(host, &Query::Locate(address)), network) {
                 holders.push(holder);
             }
         }
@@ -46,7 +47,7 @@ impl<'a> Floating<'a> {
     /// Returns the holder, if there is exactly one.
     pub(crate) fn holder(&self, cx: &RequestContext<'a>) -> Option<PathEnd<'a>> {
         let [endpoint] = self.holders[..] else { return None };
-        Some(cx.inventory.pinned_container(endpoint))
+        Some(PathEnd { located_at: Some(self.address), ..cx.inventory.pinned_container(endpoint) })
     }
 
     /// Describes who holds the address.
@@ -82,6 +83,39 @@ impl<'a> Floating<'a> {
     }
 }
 
+/// Reports a container that has added `address` on an overlay of `source`, which carries only the addresses it knows.
+pub(crate) fn undeclared(cx: &RequestContext<'_>, source: &PathEnd<'_>, address: IpAddr) -> Option<Step> {
+    let inventory = cx.inventory;
+    let is_member = |id| source.is_on(id) || inventory.has_host_access(source, id);
+    let mut overlays =
+        inventory.networks.iter().filter(|it| it.settings.driver.has_stored_peers() && is_member(&it.id));
+    let network = overlays.find(|network| covers(network, address) && !declares(network, address))?;
+    if inventory.owner(address, source).is_some() {
+        return None;
+    }
+
+    let mut hosts: BTreeSet<&HostId> = network.endpoints.iter().map(|endpoint| &endpoint.host).collect();
+    hosts.retain(|host| cx.is_inspected(host) && !inventory.failed_hosts.contains(host));
+    // These hosts are not on the path, so their silence does not make the report partial.
+    let locate = |host| holder_in(cx, cx.observer.ask(host, &Query::Locate(address)).ok(), network);
+    let holder = hosts.into_iter().take(MAX_SEARCHED_HOSTS).find_map(locate)?;
+
+    let site = inventory.pinned_container(holder).site?;
+    let place = inventory.place(&site, |endpoint| endpoint.id == holder.id);
+    let name = &network.name;
+    let summary = format!("{} holds {address}, but overlay {name} does not list it as a floating IP", holder.name);
+    let step = Step::failed(StepKind::Address, Cause::Isolated, place, summary)
+        .note("On an overlay, a container can use only its assigned addresses and the floating IPs");
+    Some(step.with_fix(cx.set_option(name, "floating_ips", &option_with(network, address))))
+}
+
+/// Returns the value of `floating_ips` that adds `address`. The option replaces the whole list.
+pub(crate) fn option_with(network: &NetworkView, address: IpAddr) -> String {
+    let mut all = BTreeSet::from_iter(network.settings.floating_ips.iter().copied());
+    all.insert(address);
+    Vec::from_iter(all.iter().map(IpAddr::to_string)).join(",")
+}
+
 fn covers(network: &NetworkView, address: IpAddr) -> bool {
     network.subnets.iter().any(|view| view.subnet.prefix.contains(&address))
 }
@@ -90,16 +124,9 @@ fn declares(network: &NetworkView, address: IpAddr) -> bool {
     network.settings.floating_ips.contains(&address)
 }
 
-/// Asks `host` which of its endpoints on `network` has `address`.
-fn holder_on<'a>(
-    cx: &RequestContext<'a>,
-    host: &HostId,
-    network: &NetworkView,
-    address: IpAddr,
-) -> Option<&'a EndpointView> {
-    let Answer::Owner(Some(Space::Container(id))) = cx.ask(host, &Query::Locate(address))? else {
-        return None;
-    };
+/// Returns the endpoint on `network` of the container that a host's `answer` has located.
+fn holder_in<'a>(cx: &RequestContext<'a>, answer: Option<Answer>, network: &NetworkView) -> Option<&'a EndpointView> {
+    let Answer::Owner(Some(Space::Container(id))) = answer? else { return None };
 
     let located = cx.inventory.endpoints().find(|endpoint| endpoint.id == id)?;
     let container = cx.inventory.unpinned_container(located);

@@ -15,6 +15,9 @@ use crate::{Protocol, Url};
 /// The interface identifier of the simulated IPv6 client. Neither SLAAC nor a person would choose it.
 pub(crate) const CLIENT_ID: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0x7472, 0x756e, 0x6b6c, 0x696e);
 
+/// The advice for a host that cannot reach its ipvlan containers.
+pub(crate) const NO_ACCESS_WITH_IPVLAN: &str = "Use a macvlan network with host_access=true";
+
 /// Returns the networks that devices on a LAN can reach.
 pub(crate) fn networks<'a>(cx: &RequestContext<'a>) -> impl Iterator<Item = &'a NetworkView> + use<'a> {
     cx.inventory.networks.iter().filter(|network| network.driver != DriverKind::Overlay)
@@ -28,6 +31,19 @@ pub(crate) fn endpoints<'a>(cx: &RequestContext<'a>) -> impl Iterator<Item = &'a
 pub(crate) fn endpoint_at<'a>(cx: &RequestContext<'_>, end: &PathEnd<'a>, address: IpAddr) -> Option<&'a EndpointView> {
     let endpoint = end.endpoints.iter().copied().find(|endpoint| endpoint.ips().any(|own| own == address))?;
     if cx.inventory.is_overlay(&endpoint.network_id) { None } else { Some(endpoint) }
+}
+
+/// Works like [`endpoint_at`], but also for a floating IP, which the endpoint's published ports do not follow.
+pub(crate) fn endpoint_holding<'a>(
+    cx: &RequestContext<'_>,
+    end: &PathEnd<'a>,
+    address: IpAddr,
+) -> Option<&'a EndpointView> {
+    let is_floating_on = |endpoint: &&EndpointView| {
+        let has_subnet = endpoint.addresses.iter().any(|own| own.contains(&address));
+        end.located_at == Some(address) && has_subnet && !cx.inventory.is_overlay(&endpoint.network_id)
+    };
+    endpoint_at(cx, end, address).or_else(|| end.endpoints.iter().copied().find(is_floating_on))
 }
 
 /// Returns the LAN's known subnets in the family of `address`.
@@ -57,7 +73,7 @@ pub(crate) fn is_simulated(address: IpAddr) -> bool {
 /// Returns the instruction that lets a host reach its own containers on `network`.
 pub(crate) fn enable_host_access(cx: &RequestContext<'_>, network: &NetworkView) -> String {
     if network.driver == DriverKind::Ipvlan {
-        return "Use a macvlan network with host_access=true".into();
+        return NO_ACCESS_WITH_IPVLAN.into();
     }
     cx.set_option(&network.name, "host_access", "true")
 }

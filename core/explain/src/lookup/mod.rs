@@ -4,3 +4,5 @@ pub(crate) mod containers;
 pub(crate) mod floating;
 pub(crate) mod known;
 pub(crate) mod lan;
+mod obstacles;
+pub(crate) mod shared;

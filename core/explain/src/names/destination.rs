@@ -6,6 +6,7 @@ use model::view::EndpointView;
 use model::{Family, Runtime};
 
 use super::mdns::{self, Announcement};
+use super::project;
 use crate::context::RequestContext;
 use crate::inventory::{Found, PathEnd, Site};
 use crate::lookup::{containers, known, lan};
@@ -77,10 +78,12 @@ impl<'a> Search<'a, '_> {
             named.retain(|end| end.endpoint().is_none_or(|endpoint| endpoint.exposed.is_none()));
         }
         // A URL opens only if its name resolves.
-        if !self.only_dns && cx.url.is_none() && !named.is_empty() {
-            return self.by_records(&named);
+        let has_records = !self.only_dns && cx.url.is_none() && !named.is_empty();
+        let destination = if has_records { self.by_records(&named)? } else { self.by_dns(&named)? };
+        if !source.is_container() || name.trim_end_matches('.').contains('.') {
+            return Ok(destination);
         }
-        self.by_dns(&named)
+        Ok(project::prefer_own_service(cx, source, name.trim_end_matches('.'), destination))
     }
 
     /// Resolves `LABEL.local`. A container asks its DNS server, which asks the LAN in turn.

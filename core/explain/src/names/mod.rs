@@ -3,3 +3,4 @@
 pub(crate) mod destination;
 mod dns;
 pub(crate) mod mdns;
+mod project;

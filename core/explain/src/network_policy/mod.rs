@@ -20,7 +20,7 @@ use crate::observer::{Block, Class, Flow, Route, Space};
 use crate::report::step;
 use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind};
 
-/// The prefixes of the names of the nftables tables that enforce policies.
+/// The prefixes of the names of the nftables tables that take part in enforcing policies.
 const TABLE_PREFIXES: [&str; 2] = [plan::nft::sandbox::NAME_PREFIX, plan::nft::docker_ports::NAME];
 /// The most rules that a step lists as evidence.
 const MAX_LISTED: usize = 5;
@@ -40,7 +40,7 @@ struct Decision<'a> {
     verdict: Verdict<'a>,
 }
 
-/// Returns whether `block` is one of the rules that enforce policies.
+/// Returns whether `block` is in a table that takes part in enforcing policies. It drops other packets too.
 pub(crate) fn is_enforced_by(block: &Block) -> bool {
     TABLE_PREFIXES.iter().any(|prefix| block.location.contains(prefix))
 }

@@ -343,6 +343,29 @@ pub struct ResolverConfig {
     pub has_own_forwarders: bool,
 }
 
+impl ResolverConfig {
+    /// Returns the problem and the hint if Docker forwards the queries of the container `name` only to servers that it
+    /// chose when the container started, and that are not among the host's `current` ones.
+    pub fn outdated_forwarders(&self, name: &str, current: &[IpAddr]) -> Option<(String, String)> {
+        let (first, _) = self.forwarders.first()?;
+        if self.has_own_forwarders || self.forwarders.iter().any(|(server, _)| current.contains(server)) {
+            return None;
+        }
+
+        let restart = format!("run `docker restart {name}`");
+        Some(if current.is_empty() {
+            let problem = format!("{name} cannot resolve public names, because its host has no DNS server");
+            (problem, format!("add one to /etc/resolv.conf on the host, and then {restart}"))
+        } else {
+            let problem = format!(
+                "Docker still forwards the DNS queries of {name} to {first}, which it chose when the container \
+                 started, and which the host does not use"
+            );
+            (problem, restart)
+        })
+    }
+}
+
 /// The result of a DNS query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DnsResponse {

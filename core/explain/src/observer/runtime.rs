@@ -17,6 +17,8 @@ pub enum Selector {
     Label(String),
     /// Those that were created to share the network of the container with this name.
     Sidecars(String),
+    /// Those that run a service of this Compose project.
+    Project(String),
     /// The one with this ID or name.
     Id(Runtime, String),
     /// Those that have this address, or are configured to get it.
@@ -88,7 +90,10 @@ pub struct Container {
     pub addresses: Vec<IpAddr>,
     /// The runtime's networks that it is connected to.
     pub networks: Vec<String>,
-    /// Whether all of these are internal. It is set only for a Docker container that is selected by its ID.
+    /// Its addresses on these networks, each with the network's name.
+    #[serde(default)]
+    pub network_addresses: Vec<(String, IpAddr)>,
+    /// Whether all of its networks are internal. It is set only for a Docker container that is selected by its ID.
     #[serde(default)]
     pub is_internal: bool,
     /// The network that it was created with. The runtime remembers this even after a disconnect.
@@ -170,6 +175,7 @@ impl Container {
     /// Returns whether the names are safe in a command. They can come from another host.
     pub(crate) fn has_plain_names(&self) -> bool {
         let first = if let NetworkMode::Network(name) = &self.mode { Some(name) } else { None };
-        self.networks.iter().chain(first).chain([&self.name]).all(|name| is_plain(name))
+        let addressed = self.network_addresses.iter().map(|(network, _)| network);
+        self.networks.iter().chain(addressed).chain(first).chain([&self.name]).all(|name| is_plain(name))
     }
 }

@@ -87,8 +87,7 @@ pub enum Cause {
     MtuExceeded,
     /// A firewall rule or policy drops or rejects the packet.
     FirewallDrop,
-    /// A network policy isolates the source or the destination, and none of its rules allows the packet. Also used for
-    /// any other drop by the rules that enforce network policies.
+    /// A network policy isolates the source or the destination, and none of its rules allows the packet.
     PolicyDrop,
     /// A traffic control filter or queueing discipline, or an XDP program, drops the packet.
     TrafficControlDrop,

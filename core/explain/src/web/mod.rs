@@ -11,7 +11,7 @@ use self::browser::{Reception, Visit};
 use crate::context::RequestContext;
 use crate::diagnose::published::PODMAN_RELOAD;
 use crate::inventory::{PathEnd, Site};
-use crate::lookup::{containers, lan};
+use crate::lookup::containers;
 use crate::observer::{Space, WebResponse};
 use crate::path::Path;
 use crate::{Cause, Direction, Status, Step, StepKind, Url, remedy};
@@ -22,7 +22,7 @@ const ONLY_ROOT: &str = "The request was for /, not for the URL's path";
 /// its host may be unable to.
 pub(crate) fn test(cx: &RequestContext<'_>, path: &Path<'_>, url: &Url) -> Step {
     let end = &path.destination;
-    let itself = end.site.as_ref().filter(|_| lan::endpoint_at(cx, end, path.to.ip()).is_some());
+    let itself = end.site.as_ref().filter(|_| end.has_address(path.to.ip()));
     let sender = path.source.site.as_ref().or(itself).cloned().unwrap_or_else(|| cx.this_host());
     ask(cx, end, (&sender, path.to), cx.inventory.socket_behind(end, path.protocol, path.to).port(), url)
 }

@@ -14,6 +14,7 @@ mod vary;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use recording::Recording;
 
@@ -22,15 +23,27 @@ const MAX_SIZE: u64 = 2_000_000;
 
 #[test]
 fn reports_match_their_snapshots() {
-    for recording in Recording::all() {
+    let check = |recording: &Recording| {
         let report = recording.replay();
         // Only a system test can tell that another result is right, so accepting a snapshot must not be enough.
         let live = &recording.report;
-        assert_eq!((report.verdict, report.cause), (live.verdict, live.cause), "{}: {report:#?}", recording.name);
+        assert_eq!(
+            (report.verdict, report.cause),
+            (live.verdict, live.cause),
+            "{}: {}",
+            recording.name,
+            report.summary
+        );
 
         let path = recording::directory().join(&recording.name);
         snapshot::assert(&path, &recording.request, &recording.inventory, &report);
-    }
+    };
+
+    // One run names all the recordings that a change affects.
+    let mut failed = Recording::all();
+    failed.retain(|recording| catch_unwind(AssertUnwindSafe(|| check(recording))).is_err());
+    let names: Vec<&str> = failed.iter().map(|recording| recording.name.as_str()).collect();
+    assert!(names.is_empty(), "these recordings fail: {names:#?}");
 }
 
 #[test]

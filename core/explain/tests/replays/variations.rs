@@ -13,6 +13,7 @@ use trunkline_explain::runtime::{NetworkMode, RunState};
 use crate::recording::Recording;
 
 pub(crate) const ISOLATED_HOST: &str = "explain.faults.host_access_faults_are_named/isolated-h1-reached2";
+const DOCKERS_MACVLAN: &str = "explain.advice.isolation.dockers_macvlan/isolated-host-films";
 const SILENT_HOST: &str = "explain.contract.verdict_claims_only_what_was_verified/not_inspected-ov2-ov1";
 const VACANT_ADDRESS: &str = "explain.contract.overlay_is_blamed_only_if_it_hides_a_machine/neighbor_unreachable-ov1";
 const DOWN: &str = "explain.faults.address_and_route_faults_are_named/interface_down-lan1-lan2";
@@ -52,6 +53,10 @@ pub(crate) const ALL: &[Variation] = &[
     ("vlan_with_another_router", Cause::GatewayUnreachable, || in_vlan(&[ROUTER], &[])),
     ("ipvlan_l3_without_a_route", Cause::NoRoute, || routed(None)),
     ("ipvlan_l3_unknown_to_the_router", Cause::PacketLost, || routed(Some(ROUTER.into()))),
+    ("dockers_ipvlan", Cause::Isolated, || with_dockers_link(|link| link.kind = "ipvlan".into())),
+    ("dockers_macvlan_in_vepa_mode", Cause::Isolated, || {
+        with_dockers_link(|link| link.isolation = Some("vepa".into()))
+    }),
     ("exited", Cause::ContainerStopped, || in_state(&RunState::Exited(1))),
     ("restarting", Cause::ContainerStopped, || in_state(&RunState::Restarting(2))),
     ("out_of_memory", Cause::ContainerStopped, || in_state(&RunState::OutOfMemory)),
@@ -70,6 +75,15 @@ fn failed_host() -> Recording {
     let others = recording.inventory.hosts.iter().filter(|(id, ..)| *id != recording.inventory.this);
     recording.inventory.failed_hosts = others.map(|(id, ..)| id.clone()).collect();
     recording
+}
+
+/// Changes the interface that Docker's own macvlan driver has created.
+fn with_dockers_link(change: fn(&mut Link)) -> Recording {
+    Recording::vary(DOCKERS_MACVLAN).links(|_, link| {
+        if link.kind == "macvlan" {
+            change(link);
+        }
+    })
 }
 
 fn deleted_interface() -> Recording {

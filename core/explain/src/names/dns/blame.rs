@@ -156,6 +156,12 @@ impl Lookup<'_> {
             }
         }
 
+        if is_docker && let Some((problem, hint)) = self.config.outdated_forwarders(&self.source.name, &servers) {
+            let step = self.fail(Cause::DnsUpstreamFailed, problem).note(symptom);
+            let host = self.cx.inventory.host_name(&self.site.host);
+            return Some(Resolution::Failed(step.with_fix(format!("On {host}, {hint}"))));
+        }
+
         // A container writes its own resolv.conf, so it must not choose where the host sends packets.
         let mut forwarders = self.config.forwarders.clone();
         forwarders.retain(|(upstream, from_host)| !from_host || servers.contains(upstream));

@@ -41,6 +41,7 @@ struct Naming {
     container: String,
     host: String,
     port: u16,
+    networks: Vec<String>,
     /// What the user enters.
     text: String,
     /// What an application would connect to. It cannot use an ID.
@@ -58,10 +59,12 @@ fn namings(demo: &WebDemo<'_>) -> Vec<Naming> {
     for (container, port) in PORTS {
         let own = Vec::from_iter(endpoints.iter().filter(|endpoint| endpoint["name"] == container));
         let host = own[0]["host_name"].as_str().unwrap();
+        let networks: Vec<String> = own.iter().map(|endpoint| endpoint["network"].as_str().unwrap().into()).collect();
         let naming = |text: &str, target: &str, form| Naming {
             container: container.into(),
             host: host.into(),
             port,
+            networks: networks.clone(),
             text: text.into(),
             target: target.into(),
             form,
@@ -70,9 +73,10 @@ fn namings(demo: &WebDemo<'_>) -> Vec<Naming> {
         all.push(naming(container, container, None));
         for endpoint in own {
             let qualified = format!("{container}.{}", endpoint["network"].as_str().unwrap());
-            let (address, _) = endpoint["addresses"][0].as_str().unwrap().split_once('/').unwrap();
+            let listed = endpoint["addresses"][0].as_str().unwrap();
+            let (address, _) = listed.split_once('/').unwrap();
             let id = &endpoint["id"].as_str().unwrap()[..12];
-            let forms = [(&*qualified, &*qualified), (address, address), (id, address)];
+            let forms = [(&*qualified, &*qualified), (address, address), (id, address), (listed, address)];
             for (form, (text, target)) in forms.into_iter().enumerate() {
                 all.push(naming(text, target, Some(form)));
             }
@@ -119,11 +123,23 @@ fn contradiction(demo: &WebDemo<'_>, source: &Naming, destination: &Naming) -> O
     let works = connects(demo, source, &format!("{}:{port}", destination.target), seconds);
 
     let expected = if works { "reachable" } else { "unreachable" };
-    if report["verdict"] == expected && (!works || report["fix"].is_null()) {
+    let path = format!("{} ({}) to {} ({})", source.text, source.container, destination.text, destination.container);
+    if report["verdict"] != expected || (works && !report["fix"].is_null()) {
+        return Some(format!("{path} is {expected}, but explain says {}: {}", report["verdict"], report["summary"]));
+    }
+
+    // No network needs to change for two containers that share one, and the name in the advice must work.
+    let shares_network = source.networks.iter().any(|network| destination.networks.contains(network));
+    if works || !shares_network || report["cause"] == "policy_drop" {
         return None;
     }
-    let path = format!("{} ({}) to {} ({})", source.text, source.container, destination.text, destination.container);
-    Some(format!("{path} is {expected}, but explain says {}: {}", report["verdict"], report["summary"]))
+    let fix = report["fix"].as_str().unwrap();
+    let advised = fix.strip_prefix("Use ").filter(|_| fix.ends_with("both are on")).and_then(|it| it.split(' ').next());
+    match advised {
+        Some(target) if complete_report(demo, &source.text, target)["cause"] == "policy_drop" => None,
+        Some(target) if connects(demo, source, target, 30) => None,
+        _ => Some(format!("{path} share a network, but the advice is: {fix}")),
+    }
 }
 
 fn assert_agreement(demo: &WebDemo<'_>, rows: Vec<(&Naming, &Naming)>) {
@@ -172,7 +188,7 @@ fn assert_typos_are_named(demo: &WebDemo<'_>) {
     // The network of worker is internal, that of shop-1 is an overlay with egress, and grafana is on the LAN.
     let mut typos = vec![("worker", "10.20.0.60"), ("host", "redsi")];
     for source in ["worker", "shop-1", "grafana"] {
-        typos.extend(["redsi", "redsi.backend", "redis.bakend", "10.20.0.300"].map(|name| (source, name)));
+        typos.extend(["redsi", "redsi.backend", "redis.bakend"].map(|name| (source, name)));
     }
     let mut misses = BTreeMap::new();
     for (source, name) in typos {
@@ -193,6 +209,8 @@ fn assert_typos_are_named(demo: &WebDemo<'_>) {
 
     let error = String::from_utf8(demo.cli("node1", "explain wroker redis:6379").stderr).unwrap();
     assert!(error.lines().next().unwrap().contains("no container or host has that name"), "{error}");
+    let error = String::from_utf8(demo.cli("node1", "explain worker 10.20.0.300:6379").stderr).unwrap();
+    assert!(error.contains("10.20.0.300 is not a valid IP address"), "{error}");
     for host in demo.sockets.keys() {
         let status = String::from_utf8(demo.cli(host, "status").stdout).unwrap();
         assert!(!status.contains("DNS server"), "{status}");
@@ -208,6 +226,11 @@ fn sample_of_verdicts_agrees_with_real_connections() {
     let mut sample = Vec::from_iter(rows(&namings).into_iter().step_by(STRIDE));
     let shop = namings.iter().find(|naming| naming.text == "shop-1").unwrap();
     sample.extend(namings.iter().filter(|naming| naming.container == "api-1").map(|source| (source, shop)));
+    // The same goes for a destination that has several, of which the source is on only one.
+    for (source, destination) in [("worker", "api-1"), ("shop-1", "nginx")] {
+        let source = namings.iter().find(|naming| naming.text == source).unwrap();
+        sample.extend(namings.iter().filter(|naming| naming.container == destination).map(|naming| (source, naming)));
+    }
     assert_agreement(&demo, sample);
 
     assert_other_network_is_named(&demo);

@@ -3,6 +3,7 @@
 //! The tables in [`faults`] list the faults, and [`table`] runs them in the network that [`lab`] builds. To run only
 //! the faults whose name contains some text, set `TRUNKLINE_FAULT`.
 
+mod advice;
 mod applications;
 mod check;
 mod containers;

@@ -84,6 +84,7 @@ fn may_match(runtime: Runtime, summary: &ContainerSummary, selector: &Selector) 
         }
         // The listing has neither hostnames nor aliases.
         Selector::Label(_) => !Member::of(&summary.labels).is_job(),
+        Selector::Project(project) => Member::of(&summary.labels).served().is_some_and(|(own, _)| own == project),
         // Podman lists a sidecar with the networks of their owner.
         Selector::Sidecars(_) => runtime == Runtime::Podman || summary.network_settings.networks.is_empty(),
         Selector::Address(address) => summary.network_settings.networks.values().any(|settings| {
@@ -177,11 +178,22 @@ fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
         space: None,
         addresses: Vec::new(),
         networks: networks.keys().cloned().collect(),
+        network_addresses: network_addresses(details),
         is_internal: false,
         mode: network_mode(runtime, &details.host_config.network_mode),
         exposed: details.config.exposed_ports.keys().filter_map(|port| parse_port(port)).collect(),
         published: details.current_ports(),
     }
+}
+
+fn network_addresses(details: &ContainerDetails) -> Vec<(String, IpAddr)> {
+    let mut all = Vec::new();
+    for (network, settings) in &details.network_settings.networks {
+        for address in [&settings.ipv4, &settings.ipv6].into_iter().filter_map(|text| text.parse().ok()) {
+            all.push((network.clone(), address));
+        }
+    }
+    all
 }
 
 fn run_state(state: &ContainerState) -> RunState {

@@ -11,7 +11,7 @@ use engine::{Culprit, Fault, Outcome};
 use explain::observation::Route;
 use explain::query::ResolverConfig;
 use explain::{Family, Request};
-use model::view::KeptFor;
+use model::view::{Finding, KeptFor};
 use model::{FindingCode, Subject};
 use probe::path::liveness::DnsStatus;
 
@@ -104,6 +104,12 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
     let is_forwarded = container.is_forwarder(first) || resolver.has_own_forwarders;
     let upstream = match find_upstream(container, resolver, if is_forwarded { None } else { Some(&servers) }) {
         Ok(upstream) => upstream,
+        Err(silent) if silent.is_empty() => {
+            let is_failing = || best_status(sender, &servers, DnsStatus::Refused, LOOKUP_WAIT) < DnsStatus::Refused;
+            let has_router = Sender::Host.router(Family::Ipv4).is_some();
+            let finding = outdated(container, resolver).filter(|_| has_router && is_failing());
+            return finding.map_or_else(|| silence::of_host(&silent), |finding| Outcome::Confirmed(finding.into()));
+        }
         Err(silent) => return silence::of_host(&silent),
     };
 
@@ -124,6 +130,12 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
         return public::try_name(container, &servers, &upstream, status);
     }
 
+    if upstream.status >= DnsStatus::Answered
+        && let Some(finding) = outdated(container, resolver)
+        && best_status(sender, &servers, required, LOOKUP_WAIT) < required
+    {
+        return Outcome::Confirmed(finding.into());
+    }
     if let Some(message) = stopped_server(container.cx, upstream.server) {
         return Outcome::Confirmed(Fault::of(
             Culprit::Machine(upstream.server),
@@ -184,6 +196,12 @@ fn on_route_of_host(container: &Container<'_>, upstream: &Upstream<'_>) -> Optio
         sender.name(),
         container.network.name
     ))
+}
+
+/// Describes a container for which Docker has chosen servers that the host does not use, as it does if it has none.
+fn outdated(container: &Container<'_>, resolver: &ResolverConfig) -> Option<Finding> {
+    let (problem, hint) = resolver.outdated_forwarders(&container.endpoint.name, &Sender::Host.resolver().servers)?;
+    Some(container.finding(container.code, &model::join_hint(&problem, Some(&hint))))
 }
 
 /// Returns the time for the first query, which is short if silence is likely. The one before a finding gets full time.
@@ -251,7 +269,10 @@ fn find_upstream<'a>(
 
 /// Returns the servers that Trunkline's or Docker's server probably forwards to.
 fn forwarded_to(container: &Container<'_>, resolver: &ResolverConfig, of_host: &[IpAddr]) -> Vec<IpAddr> {
+    // Nobody has chosen a server that Docker took from the host, or in place of one, and that the host does not list.
+    // Its address may even be the host's loopback, which means something else in the container.
     let mut of_docker: Vec<IpAddr> = resolver.forwarders.iter().map(|(server, _)| *server).collect();
+    of_docker.retain(|server| resolver.has_own_forwarders || of_host.contains(server));
     of_docker.retain(|server| !container.is_forwarder(*server));
     if resolver.has_own_forwarders && !of_docker.is_empty() {
         return of_docker;
