@@ -22,7 +22,7 @@ fn only_a_hook_loses_the_aliases_of_its_service() {
         for (key, value) in [("project", "blog"), ("service", "web"), (role, "1")] {
             labels.insert(format!("com.docker.compose.{key}"), value.to_owned());
         }
-        host.engine().describe_container(&id, Some(&labels), false, None).unwrap();
+        host.engine().runtimes().describe_container(&id, Some(&labels), false, None).unwrap();
 
         let described = host.engine().endpoints().into_iter().find(|endpoint| endpoint.id == id).unwrap();
         assert_eq!(described.aliases, expected);

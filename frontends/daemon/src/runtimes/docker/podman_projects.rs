@@ -11,6 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use engine::Engine;
+use model::compose::Member;
 use model::dns::ProjectNames;
 use model::{Container, compose};
 
@@ -81,6 +82,10 @@ fn list(client: &Client, project: &str) -> io::Result<ProjectNames> {
     let mut bytes = 0;
     for container in &containers {
         let Some(own) = container.name() else { continue };
+        // A hook has the aliases of its service, but does not answer to them.
+        if Member::of(&container.labels).is_hook() {
+            continue;
+        }
         let aliases = container.network_settings.networks.values().flat_map(|settings| &settings.aliases);
         for name in aliases.map(String::as_str).chain([own]) {
             // An alias such as `cloud.example.com` is a public name too, and an ID is unique anyway.
