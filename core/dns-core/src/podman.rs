@@ -11,7 +11,7 @@ use model::Resolver;
 use model::dns::PodmanBridge;
 
 use crate::message::{answers, dns_name};
-use crate::scope::{Lookup, Scope};
+use crate::scope::{Holders, Lookup, Scope};
 use crate::{Client, Outcome, Query, Table, answered_addresses, outcome, reverse};
 
 /// The most names that are reserved for one client.
@@ -63,22 +63,41 @@ pub fn asks_for_address_on(query: &Query, bridges: &[PodmanBridge]) -> bool {
     bridges.iter().any(|bridge| bridge.subnet.contains(&address))
 }
 
-/// Returns whether `query` may be for a short name, whose meaning depends on the project of `client`.
-pub fn is_short_name(query: &Query, table: &Table, client: Client<'_>) -> bool {
-    let Some(name) = query.name() else { return false };
-    !container_name(name).contains('.') || Scope::new(table, client).without_search_domain(name).is_some()
+/// Whose containers have a short name on the client's Trunkline networks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShortName {
+    /// The client's own project has it.
+    Own,
+    /// Only other projects have it, although the client's could have it on a bridge or on a stopped container.
+    Foreign,
+    /// No container has it.
+    Unused,
+}
+
+/// Returns `None` unless `query` may be for a short name, whose meaning depends on the project of `client`.
+pub fn short_name(query: &Query, table: &Table, client: Client<'_>) -> Option<ShortName> {
+    let name = query.name()?;
+    let scope = Scope::new(table, client);
+    let short = scope.without_search_domain(name).unwrap_or_else(|| container_name(name));
+    if short.contains('.') {
+        return None;
+    }
+
+    Some(match scope.holders(short) {
+        Holders { has_own: true, .. } => ShortName::Own,
+        Holders { has_foreign: true, .. } => ShortName::Foreign,
+        Holders { .. } => ShortName::Unused,
+    })
 }
 
 /// Builds the queries that ask aardvark-dns for the containers that `query` could mean. There is at least one.
 ///
-/// aardvark-dns knows no projects, and several of them can share a bridge. If the client's own project has the name,
-/// the queries therefore ask for the unique names of its containers.
+/// The first is for the name itself. aardvark-dns knows no projects, and several of them can share a bridge. If the
+/// client's own project has the name, the other queries therefore ask for the IDs of its containers.
 pub fn bridge_queries(query: &Query, table: &Table, client: Client<'_>) -> Option<Vec<Vec<u8>>> {
     let name = query.name().map_or(NO_CONTAINER, container_name);
-    match Scope::new(table, client).members_called(name) {
-        [] => Some(vec![bridge_query(query, name)?]),
-        members => members.iter().map(|member| bridge_query(query, member)).collect(),
-    }
+    let members = Scope::new(table, client).members_called(name).iter().map(String::as_str);
+    [name].into_iter().chain(members).map(|name| bridge_query(query, name)).collect()
 }
 
 /// Builds the query for the container `name`. If no container can have that name, it asks for a placeholder, because
@@ -98,13 +117,25 @@ fn bridge_query(query: &Query, name: &str) -> Option<Vec<u8>> {
 /// Builds the response to `query` from aardvark-dns's `responses` to [`bridge_queries`]. Returns `None` if the name is
 /// not that of a container on the bridges.
 pub fn bridge_answer(query: &Query, responses: &[Vec<u8>]) -> Option<Vec<u8>> {
-    if responses.iter().all(|response| matches!(outcome(response), Outcome::NxDomain | Outcome::Failure)) {
+    let is_missing = |response: &Vec<u8>| matches!(outcome(response), Outcome::NxDomain | Outcome::Failure);
+    let (of_name, of_members) = responses.split_first()?;
+    if is_missing(of_name) {
         return None;
     }
 
-    let name = query.name()?;
     // aardvark-dns repeats an address if a container has the same name twice, as its name and as an alias.
-    let addresses = Vec::from_iter(BTreeSet::from_iter(responses.iter().flat_map(|it| answered_addresses(it))));
+    let mut addresses = BTreeSet::from_iter(answered_addresses(of_name));
+    // An ID has the addresses on all bridges, but an alias is only on some, so the members can only narrow the answer.
+    if !of_members.is_empty() {
+        let own = BTreeSet::from_iter(of_members.iter().flat_map(|response| answered_addresses(response)));
+        if of_members.iter().all(is_missing) || (!addresses.is_empty() && addresses.is_disjoint(&own)) {
+            return None;
+        }
+        addresses.retain(|address| own.contains(address));
+    }
+
+    let name = query.name()?;
+    let addresses = Vec::from_iter(addresses);
     let found = match strip_domain(name, Resolver::SEARCH_DOMAIN) {
         // As for Trunkline's own names, the alias keeps a resolver from trying its next search domain.
         Some(short) => Lookup::Alias(short.to_owned(), addresses),

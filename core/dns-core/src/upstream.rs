@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use model::Resolver;
-use model::dns::DnsEndpoint;
+use model::dns::{DnsEndpoint, LocalDnsEndpoint};
 
 use crate::Domain;
 
@@ -35,8 +35,7 @@ pub enum Path {
     Host,
     /// Only from inside the container, so that its routes and its firewall apply, and a filter sees its address.
     Container,
-    /// From the host only if the container may not send the query. A policy that allows the internet also allows public
-    /// names, even if it closes the server's LAN.
+    /// From the host only if the container's own firewall does not let it send the query.
     ContainerOrHost,
 }
 
@@ -86,8 +85,12 @@ pub fn choose(name: &str, inputs: &Inputs<'_>) -> Choice {
     let mut servers = Vec::new();
     let mut last_resort = Vec::new();
     for endpoint in inputs.endpoints {
-        let Some(lease) = endpoint.local.as_ref().map(|local| &local.lease) else { continue };
-        let leased = inputs.inside(&lease.servers, Path::ContainerOrHost);
+        let Some(LocalDnsEndpoint { lease, closed_servers, .. }) = &endpoint.local else { continue };
+        let mut leased = inputs.inside(&lease.servers, Path::ContainerOrHost);
+        // A policy that allows the internet also allows public names, even if it closes the server's LAN.
+        for (_, path) in leased.iter_mut().filter(|(server, _)| closed_servers.contains(&server.ip())) {
+            *path = Path::Host;
+        }
         if is_served_by(name, lease) {
             return inputs.permitted(leased, of_host);
         }
@@ -169,7 +172,6 @@ fn is_served_by(name: &str, lease: &Resolver) -> bool {
 #[cfg(test)]
 mod tests {
     use model::EndpointId;
-    use model::dns::LocalDnsEndpoint;
 
     use super::*;
 
@@ -223,6 +225,14 @@ mod tests {
         ] {
             assert_eq!(describe(name, &client(leased), &[], has_socket), expected, "{name} with {leased:?}");
         }
+    }
+
+    #[test]
+    fn host_asks_the_leased_servers_that_the_container_cannot_reach() {
+        let mut client = client(&[8, 9]);
+        client.local.as_mut().unwrap().closed_servers = vec![ip(8)];
+        assert_eq!(describe("a.com", &client, &[], true), "8 Host, 9 ContainerOrHost, 1 Host");
+        assert_eq!(describe("a.com", &client, &[ip(8)], true), "8 Container");
     }
 
     #[test]

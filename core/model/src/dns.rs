@@ -157,6 +157,9 @@ pub struct LocalDnsEndpoint {
     pub isolated: bool,
     /// The DNS settings in the endpoint's DHCP lease.
     pub lease: Resolver,
+    /// Those of the lease's servers to which the endpoint itself has no path.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub closed_servers: Vec<IpAddr>,
     /// What the endpoint adds to the lookups of a Docker container.
     pub redirect: Redirect,
     /// The only servers to which network policies let the endpoint's queries be forwarded, or `None` for any.
@@ -180,6 +183,7 @@ pub struct LocalDnsEndpoint {
 }
 
 /// The short names of a Compose project's containers on one host, in lowercase, each with the containers that have it.
+/// A container stands under its own name with that name, and under its aliases with its short ID.
 pub type ProjectNames = BTreeMap<String, Vec<String>>;
 
 /// What the daemon is still asking Podman about a container, from the least to the most.

@@ -214,12 +214,14 @@ pub(crate) fn describe_container(
     net_admin: bool,
     dns_servers: Option<Vec<IpAddr>>,
 ) -> Result<(), Error> {
-    identify(cx, managers, id, labels, |current| {
-        let dns_servers = dns_servers.or(current.container.dns_servers);
-        Endpoint { container: Container { net_admin, dns_servers, ..current.container }, ..current }
-    })?;
-    managers.dns.sync_redirect(cx, id);
-    Ok(())
+    managers.dns.hold_queries(cx, id, || {
+        identify(cx, managers, id, labels, |current| {
+            let dns_servers = dns_servers.or(current.container.dns_servers);
+            Endpoint { container: Container { net_admin, dns_servers, ..current.container }, ..current }
+        })?;
+        managers.dns.sync_redirect(cx, id);
+        Ok(())
+    })
 }
 
 /// Replaces an endpoint with its `renamed` version, and records its container's `labels`.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use dns_core::{Query, Reply, podman};
+use dns_core::podman::{self, ShortName};
+use dns_core::{Outcome, Query, Reply, outcome};
 use model::EndpointId;
 use model::dns::{Awaited, DnsListener};
 use parking_lot::Mutex;
@@ -15,8 +16,8 @@ use crate::service::{self, Service};
 /// How long a container waits for its flags and labels. Resolvers give up or ask again after five seconds.
 const FLAGS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long its short names wait once Podman has proved to work. It lists no project while a member is starting.
-const PROJECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a name waits that would lead to another project. Podman lists no project while a member is starting.
+const FOREIGN_NAME_TIMEOUT: Duration = Duration::from_secs(15);
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -36,11 +37,20 @@ pub(crate) fn deadline(service: &Service, query: &Query, listener: &DnsListener,
     }
 
     let client = service::client(&table, listener, from);
-    let is_short = || podman::is_short_name(query, &table, client);
-    let is_forwarded = || matches!(dns_core::reply(&table, &service.domain, query, client), Reply::Forward(_));
+    let short_name = || podman::short_name(query, &table, client);
+    // A policy refuses the public names of a container whose labels are unknown.
+    let is_public = || match dns_core::reply(&table, &service.domain, query, client) {
+        Reply::Forward(_) => true,
+        Reply::Answer(answer) => outcome(&answer) == Outcome::Failure,
+        Reply::Drop => false,
+    };
     let max_wait = match awaited {
-        Awaited::Flags if is_short() || is_forwarded() => FLAGS_TIMEOUT,
-        Awaited::ProjectNames if is_short() => PROJECT_TIMEOUT,
+        Awaited::Flags if short_name().is_some() || is_public() => FLAGS_TIMEOUT,
+        Awaited::ProjectNames => match short_name()? {
+            ShortName::Own => return None,
+            ShortName::Foreign => FOREIGN_NAME_TIMEOUT,
+            ShortName::Unused => FLAGS_TIMEOUT,
+        },
         _ => return None,
     };
 

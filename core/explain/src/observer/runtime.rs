@@ -61,7 +61,7 @@ impl Silence {
     pub fn hint(self) -> String {
         match self {
             Self::Slow(runtime) => format!("try again when `{runtime} ps` responds, because it may only be busy"),
-            Self::SocketOff(Runtime::Podman) => "run `systemctl enable --now podman.socket`".to_owned(),
+            Self::SocketOff(Runtime::Podman) => "check that podman.socket is not masked or stopped".to_owned(),
             Self::SocketOff(runtime) => format!("start {}", runtime.product_name()),
         }
     }

@@ -58,6 +58,7 @@ impl Manager for DnsManager {
         server_link::update_dns_entries(cx, network, endpoint);
         self.sync_redirect(cx, &endpoint.id);
         self.upstreams.lock().remove(&endpoint.id);
+        self.closed_servers.lock().remove(&endpoint.id);
         Ok(())
     }
 

@@ -69,6 +69,8 @@ pub(crate) struct DnsManager {
     down_hosts: Mutex<BTreeSet<HostId>>,
     /// The only upstream servers of the endpoints that policies restrict. No other lock is taken while this is held.
     upstreams: Mutex<BTreeMap<EndpointId, Vec<RangeInclusive<IpAddr>>>>,
+    /// The servers in each endpoint's lease that policies close to it. No other lock is taken while this is held.
+    closed_servers: Mutex<BTreeMap<EndpointId, Vec<IpAddr>>>,
     /// Docker's containers by ID. No other lock is taken while this is held.
     directory: Mutex<BTreeMap<String, DockerContainer>>,
     /// What the connected DNS server reports about `.local` names. No other lock is taken while this is held.
@@ -78,6 +80,8 @@ pub(crate) struct DnsManager {
     /// The endpoints that Podman's API is not about to describe, or `None` if nothing asks it. No other lock is taken
     /// while this is held.
     unanswered: Mutex<Option<BTreeSet<EndpointId>>>,
+    /// The endpoints whose descriptions from Podman are being applied. No other lock is taken while this is held.
+    describing: Mutex<BTreeSet<EndpointId>>,
     redirects: Mutex<redirect::Redirects>,
     /// Notified when a redirect is scheduled, and at shutdown.
     scheduled: Condvar,
@@ -110,10 +114,12 @@ impl DnsManager {
             progressed: Condvar::new(),
             down_hosts: Mutex::default(),
             upstreams: Mutex::default(),
+            closed_servers: Mutex::default(),
             directory: Mutex::default(),
             mdns: Mutex::default(),
             given_names: Mutex::default(),
             unanswered: Mutex::default(),
+            describing: Mutex::default(),
             redirects: Mutex::default(),
             scheduled: Condvar::new(),
         }

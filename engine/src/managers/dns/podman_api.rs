@@ -23,12 +23,26 @@ impl DnsManager {
         }
     }
 
+    /// Keeps the queries of an endpoint waiting during `describe`, because its policies follow its labels only after
+    /// those have been recorded.
+    pub(crate) fn hold_queries<T>(&self, cx: &Context, id: &EndpointId, describe: impl FnOnce() -> T) -> T {
+        self.describing.lock().insert(id.clone());
+        let result = describe();
+        self.describing.lock().remove(id);
+
+        let registry = cx.registry.lock();
+        if registry.endpoints.get(id).is_some_and(podman::is_roots) {
+            registry.endpoints.republish(id);
+        }
+        result
+    }
+
     /// Returns what the queries of a local endpoint should wait for.
     pub(super) fn awaited(&self, endpoint: &Endpoint) -> Awaited {
         let is_asked = self.unanswered.lock().as_ref().is_some_and(|ids| !ids.contains(&endpoint.id));
         if !is_asked || !podman::is_roots(endpoint) {
             Awaited::Nothing
-        } else if endpoint.container.dns_servers.is_none() {
+        } else if endpoint.container.dns_servers.is_none() || self.describing.lock().contains(&endpoint.id) {
             Awaited::Flags
         } else if endpoint.options.labels.project().is_some() && endpoint.container.project_names.is_none() {
             Awaited::ProjectNames
@@ -39,6 +53,11 @@ impl DnsManager {
 
     /// Reports the containers that Podman has not described.
     pub(super) fn check_podman_api(&self, cx: &Context) -> Option<Finding> {
+        // The configuration can turn Podman's API off.
+        if self.unanswered.lock().is_none() {
+            return None;
+        }
+
         let mut names = BTreeSet::new();
         for endpoint in cx.registry.lock().endpoints.values() {
             let is_overdue = crate::system::now().0.saturating_sub(endpoint.created.0) > GRACE.as_millis() as u64;

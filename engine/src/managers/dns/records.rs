@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use kernel::Netns;
 use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
-use model::{Container, Endpoint, Name, Network, Runtime};
+use model::{Container, Endpoint, EndpointId, Name, Network, Resolver, Runtime};
 
 use crate::context::Context;
 use crate::interfaces::namespaces;
@@ -67,6 +67,19 @@ impl DnsManager {
         })
     }
 
+    /// Returns the DNS settings in the endpoint's DHCP lease.
+    pub(crate) fn lease_of(&self, endpoint: &Endpoint) -> Resolver {
+        self.leases.dns_of(endpoint).as_ref().map(resolver::lease_settings).unwrap_or_default()
+    }
+
+    /// Records the servers in an endpoint's lease that policies keep it from asking itself.
+    pub(crate) fn close_servers(&self, cx: &Context, id: &EndpointId, servers: &[IpAddr]) {
+        let previous = self.closed_servers.lock().insert(id.clone(), servers.to_vec());
+        if previous.unwrap_or_default() != servers {
+            cx.registry.lock().endpoints.republish(id);
+        }
+    }
+
     fn availability(&self, endpoint: &Endpoint) -> Availability {
         if self.down_hosts.lock().contains(&endpoint.host) {
             Availability::HostDown
@@ -87,11 +100,19 @@ impl DnsManager {
     ) -> LocalDnsEndpoint {
         let OtherNetworks { bridges, podman_id, has_rootless_bridge, .. } = self.other_networks(&endpoint.id);
         let described = podman::is_roots(endpoint).then_some(&endpoint.container);
+        let isolated = plan::dns::on_lan(network).is_some() && !network.settings.host_access;
+        let lease = self.lease_of(endpoint);
+        let mut closed_servers = self.closed_servers.lock().get(&endpoint.id).cloned().unwrap_or_default();
+        if isolated {
+            closed_servers.extend(lease.servers.iter().filter(|server| registry.addresses.excluded.is_local(**server)));
+        }
+
         LocalDnsEndpoint {
             sources,
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
-            isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
-            lease: self.leases.dns_of(endpoint).as_ref().map(resolver::lease_settings).unwrap_or_default(),
+            isolated,
+            lease,
+            closed_servers,
             redirect: self.redirect_of(registry, &endpoint.id).unwrap_or_default(),
             upstreams: self.upstreams.lock().get(&endpoint.id).cloned(),
             bridges,

@@ -1,20 +1,24 @@
 //! Reports which endpoints are isolated, and those that policies cannot identify.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use model::view::{EndpointPolicy, Finding};
 use model::{Endpoint, EndpointId, FindingCode, Labels, Network, Subject};
-use policy::{Compiled, Direction, Identity};
+use policy::{Compiled, Direction, Identity, Packet};
 
 use crate::context::Context;
 use crate::findings;
 use crate::managers::policy::impact::Member;
 use crate::managers::policy::{PolicyManager, identity, impact, suggestions};
+use crate::registry::Registry;
+
+const IPPROTO_UDP: u8 = 17;
 
 impl PolicyManager {
     /// Updates the cached views and the DNS restrictions of the local endpoints among `changed`, or of all of them.
     pub(super) fn refresh_views(&self, cx: &Context, compiled: &Compiled, changed: Option<&BTreeSet<EndpointId>>) {
-        let identities: Vec<(EndpointId, Identity)> = {
+        let identities: Vec<(EndpointId, Identity, Vec<IpAddr>)> = {
             let registry = cx.registry.lock();
             let endpoints: Vec<&Endpoint> = match changed {
                 Some(ids) => ids.iter().filter_map(|id| registry.endpoints.get(id)).collect(),
@@ -25,17 +29,21 @@ impl PolicyManager {
                 .filter(|endpoint| identity::is_selectable(endpoint))
                 .filter_map(|endpoint| {
                     let network = registry.networks.get(&endpoint.network)?;
-                    Some((endpoint.id.clone(), identity::identity(network, endpoint)))
+                    let identity = identity::identity(network, endpoint);
+                    let mut closed = self.dns.lease_of(endpoint).servers;
+                    closed.retain(|server| !allows_query(compiled, &registry, network, &identity, *server));
+                    Some((endpoint.id.clone(), identity, closed))
                 })
                 .collect()
         };
 
-        for (id, identity) in &identities {
+        for (id, identity, closed) in &identities {
+            self.dns.close_servers(cx, id, closed);
             self.dns.restrict(cx, id, compiled.dns_servers(identity));
         }
 
         let mut new = Vec::new();
-        for (id, identity) in identities {
+        for (id, identity, _) in identities {
             if let Some(view) = describe(compiled, &identity) {
                 new.push((id, view));
             }
@@ -178,4 +186,24 @@ fn describe(compiled: &Compiled, identity: &Identity) -> Option<EndpointPolicy> 
     let selecting = compiled.policies().iter().filter(|policy| policy.selects(identity));
     let policies = selecting.map(|policy| policy.name.to_string()).collect();
     Some(EndpointPolicy { policies, ingress, egress, unprotected: Vec::new() })
+}
+
+/// Returns whether the egress policies of `client` let it send a DNS query to `server`, which may be a container.
+fn allows_query(
+    compiled: &Compiled,
+    registry: &Registry,
+    network: &Network,
+    client: &Identity,
+    server: IpAddr,
+) -> bool {
+    let peer = registry.holders(network, server).first().map(|holder| identity::identity(network, holder));
+    let packet = Packet {
+        subject: client,
+        direction: Direction::Egress,
+        address: server,
+        peer: peer.as_ref(),
+        protocol: IPPROTO_UDP,
+        port: plan::dns::PORT,
+    };
+    policy::evaluate(compiled.policies(), compiled.subnets(), &packet).is_allowed()
 }

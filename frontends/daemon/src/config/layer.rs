@@ -84,8 +84,8 @@ pub struct Flags {
     /// [env: TRUNKLINE_DOCKER_SOCKET] [default: /run/docker.sock]
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
-    /// Path to the Podman API socket, or `none` to disable it. The daemon reads container labels from it, for network
-    /// policies [env: TRUNKLINE_PODMAN_SOCKET] [default: /run/podman/podman.sock]
+    /// Path to the Podman API socket, or `none` to disable it. The daemon reads labels, `--dns` flags and published
+    /// ports from it [env: TRUNKLINE_PODMAN_SOCKET] [default: /run/podman/podman.sock]
     #[arg(long, value_name = "PATH")]
     pub podman_socket: Option<PathBuf>,
     /// Directory for persistent state [env: TRUNKLINE_STATE_DIR] [default: /var/lib/trunkline]

@@ -199,7 +199,9 @@ fn public_names_resolve_if_a_policy_allows_only_the_internet() {
     router.add_address("eth0", "192.168.1.2/24").unwrap();
     let _upstream = Upstream::start(&router, "192.168.1.2", 2, Behavior::Normal);
     host.configure("resolv.conf", "nameserver 192.168.1.2").unwrap();
-    let options = ["--dhcp-option=option:dns-server,192.168.1.2"];
+    router.add_address("eth0", "192.168.1.3/24").unwrap();
+    let _filter = Upstream::start(&router, "192.168.1.3", 3, Behavior::Normal);
+    let options = ["--dhcp-option=option:dns-server,192.168.1.3"];
     let _dhcp = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &options).unwrap();
     let node = DockerHost::start(&host);
     let _server = DnsServer::start(&node.daemon, &[]).unwrap();
@@ -212,10 +214,10 @@ fn public_names_resolve_if_a_policy_allows_only_the_internet() {
     std::fs::write(&file, policy).unwrap();
     node.ok(&format!("policy apply -f {}", file.path().display()));
 
-    for network in ["app", "lan"] {
+    for (network, expected) in [("app", "203.0.113.2"), ("lan", "203.0.113.3")] {
         let camera = Inside::start(&node, &format!("--net {network}"), network);
         until!(!camera.run(&format!("dig +tries=1 +time=1 @192.168.1.2 {WWW}")).success());
-        camera.expect(WWW, "203.0.113.2");
+        camera.expect(WWW, expected);
     }
 }
 

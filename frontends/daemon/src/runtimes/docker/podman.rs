@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use engine::{Engine, EventSubscriber, RecvResult};
 use model::{EndpointId, Name, ResolvConf};
+use parking_lot::Mutex;
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::podman_projects;
@@ -26,6 +27,9 @@ const MAX_REQUESTS: usize = 8;
 
 /// The most bytes to read from a container's resolv.conf, which the container can write to.
 const MAX_FILE_BYTES: u64 = 64 << 10;
+
+/// Held while a resolv.conf is rewritten, because the endpoints of one container are inspected at the same time.
+static REWRITING: Mutex<()> = Mutex::new(());
 
 /// Starts a thread that looks up labels through `socket` after every event, until the engine stops.
 pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> io::Result<JoinHandle<()>> {
@@ -152,6 +156,7 @@ fn restore_servers(engine: &Engine, id: &EndpointId, path: &str, chosen: &[IpAdd
     let provided: Vec<String> = provided.iter().map(ToString::to_string).collect();
     let chosen: Vec<String> = chosen.iter().map(ToString::to_string).collect();
 
+    let _rewriting = REWRITING.lock();
     let mut contents = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut contents)?;
     let mut config = ResolvConf::parse(&contents);

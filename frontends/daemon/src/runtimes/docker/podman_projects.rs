@@ -81,7 +81,7 @@ fn list(client: &Client, project: &str) -> io::Result<ProjectNames> {
 
     let mut bytes = 0;
     for container in &containers {
-        let Some(own) = container.name() else { continue };
+        let Some((own, id)) = container.name().zip(container.id.get(..12)) else { continue };
         // A hook has the aliases of its service, but does not answer to them.
         if Member::of(&container.labels).is_hook() {
             continue;
@@ -89,14 +89,16 @@ fn list(client: &Client, project: &str) -> io::Result<ProjectNames> {
         let aliases = container.network_settings.networks.values().flat_map(|settings| &settings.aliases);
         for name in aliases.map(String::as_str).chain([own]) {
             // An alias such as `cloud.example.com` is a public name too, and an ID is unique anyway.
-            if name.contains('.') || container.id.get(..12) == Some(name) || bytes > MAX_BYTES {
+            if name.contains('.') || name == id || bytes > MAX_BYTES {
                 continue;
             }
+            // aardvark-dns does not learn of `podman rename`, so an alias leads to the container's ID.
+            let holder = if name == own { own } else { id };
             let holders = names.entry(name.to_ascii_lowercase()).or_default();
-            if !holders.iter().any(|holder| holder == own) {
-                holders.push(own.to_owned());
+            if !holders.iter().any(|other| other == holder) {
+                holders.push(holder.to_owned());
                 holders.sort();
-                bytes += name.len() + own.len();
+                bytes += name.len() + holder.len();
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::fixtures::{advice, host, podman_socket};
 
 impl Fixture<'_> {
     /// Runs a job that looks up `name` at once, and returns the address that it gets, or an empty string.
-    fn first_lookup(&self, options: &str, name: &str) -> String {
+    pub(super) fn first_lookup(&self, options: &str, name: &str) -> String {
         let line = format!("run --rm {options} busybox ping -4 -w 1 {name}");
         let output = self.podman.podman(line.split_whitespace()).unwrap();
         assert!(output.stdout.contains("PING") || output.stderr.contains("bad address"), "{output}");
@@ -96,4 +96,27 @@ fn name_of_the_own_project_never_leads_to_another_one() {
     until_eq("web after a restart", &"NXDOMAIN", || fixture.dig("proxy", TRUNKLINE, "web"));
     fixture.ok("start blog-web-1");
     assert_eq!(fixture.dig("proxy", TRUNKLINE, "web"), "192.168.1.40");
+}
+
+#[test]
+fn alias_keeps_to_its_bridge_and_survives_a_rename() {
+    let (_switch, host, _router, _upstream) = lan();
+    let fixture = start_as_root(&host);
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+    fixture.ok("network create --subnet 10.90.0.0/24 blue");
+    fixture.ok("network create --subnet 10.91.0.0/24 green");
+
+    // All of them share the bridge `back`, where none of them has an alias.
+    for (name, network) in
+        [("one", "blue:ip=10.90.0.9,alias=api"), ("two", "green:alias=api"), ("site", "lan:ip=192.168.1.40,alias=www")]
+    {
+        fixture
+            .run(&format!("shop-{name}-1"), &format!("{} --network back --network {network}", service("shop", name)));
+    }
+    fixture.ok("rename shop-one-1 renamed");
+
+    fixture.run("front", &format!("{} --network lan --network back --network blue", service("shop", "front")));
+    // Another project has this name, so its lookup waits until the names of `shop` are known.
+    assert_eq!(fixture.dig("front", TRUNKLINE, "+time=30 web"), "192.168.1.20");
+    fixture.assert_answers("front", &[TRUNKLINE], &[("api", "10.90.0.9"), ("www", "192.168.1.40")]);
 }

@@ -2,6 +2,7 @@
 
 mod api;
 mod chosen;
+mod leases;
 mod resolvers;
 
 use std::fs::{self, Permissions};
