@@ -16,9 +16,10 @@ use crate::docker::{binding, create_network, pool_owners, remove_network, runtim
 use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::networks::{define, local_parent};
+use crate::registry::addresses::address_space;
 use crate::registry::runtime_networks::DOCKER_PROVISIONAL_LABEL;
 use crate::registry::runtimes::{Binding, BindingState, DOCKER_NAME_LABEL};
-use crate::registry::{Registry, reference, runtime_networks};
+use crate::registry::{Registry, in_use, reference, runtime_networks};
 
 /// The result of resolving a Docker network's name.
 enum Outcome {
@@ -207,10 +208,26 @@ pub(super) fn resolved_network(cx: &Context, id: &str) -> Result<Network, Error>
     let name = runtime_networks::name_in_docker(&cx.registry.lock(), id, &network);
     if let Some(name) = name {
         decide(cx, id, &network, &name)?;
+        return Err(unsettled(cx, &network, &name));
     }
     let message = "the network cannot join other hosts yet, because its name could not be read from Docker's socket; \
                    hint: try again, check the docker_socket setting, or recreate the network with -o name=NAME";
     Err(Error::Conflict(ErrorCode::Busy, message.into()))
+}
+
+/// Returns the error for a Docker network whose `name` is known, but has yet to decide whether it stays on `network`.
+fn unsettled(cx: &Context, network: &Network, name: &Name) -> Error {
+    let creator = address_space::origin_of(network).filter(|host| *host != cx.this_host.id);
+    let creator = creator.and_then(|host| in_use::host_name(&cx.registry.lock(), &host));
+    let message = match creator {
+        // That host's network can stay provisional indefinitely, as after a conflict with an earlier definition.
+        Some(host) if runtime_networks::is_provisional(network) => format!(
+            "Docker network {name} has the subnet or VNI of a network that {host} has not finished creating; hint: \
+             start a container on that network on {host}, and then try again"
+        ),
+        _ => format!("network {name} is still being created or removed; hint: try again"),
+    };
+    Error::Conflict(ErrorCode::Busy, message)
 }
 
 /// Reports the Docker networks on which containers cannot start, because they conflict with another network.

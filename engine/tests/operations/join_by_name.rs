@@ -213,6 +213,33 @@ fn networks_never_join_by_definition_alone() {
 }
 
 #[test]
+fn subnet_that_was_changed_on_one_host_first_names_that_host() {
+    let cluster = Cluster::new(2);
+    let [first, second] = &cluster.hosts[..] else { unreachable!() };
+    let changed = overlay(&[SUBNET], &[]);
+    overlay(&["4"], &[]).run(first, "app").unwrap();
+    cluster.await_network("app");
+    changed.run(second, "app").unwrap_err();
+    down(first);
+    cluster.await_sync();
+
+    changed.run(first, "app").unwrap_err();
+    assert_error(
+        &start_container(first).unwrap_err(),
+        ErrorCode::Busy,
+        &["start a container on that network on host2"],
+    );
+
+    // The plugin applies the name again whenever a container starts.
+    for host in [second, first] {
+        host.engine().runtimes().name_network(&host.name, &Container::field("app").unwrap()).unwrap();
+        start_container(host).unwrap();
+        cluster.await_sync();
+    }
+    assert_eq!(stored_names(&cluster), ["app"]);
+}
+
+#[test]
 fn encryption_must_match_only_if_it_is_specified() {
     let cluster = Cluster::new(2);
     let [first, second] = &cluster.hosts[..] else { unreachable!() };
