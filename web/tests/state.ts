@@ -293,6 +293,40 @@ await scenario("the services keep their filter and sort", generateServer(30), ""
   await shown(title("1 service in an unknown state"));
 });
 
+await signedIn(
+  "a cluster starts with its services, which can be sorted and filtered by host",
+  async ({ page, title, explain, map }) => {
+    const hosts = () => page.locator("td.service-host").allTextContents();
+    await until(async () => (await hosts()).join() === "host2,host1,host2,host1");
+    await button(page, "Host").click();
+    await until(async () => (await hosts()).join() === "host1,host1,host2,host2");
+    await page.getByLabel("Filter").fill("host1");
+    await until(async () => (await rows(page)).join() === "postgres-2,wiki");
+    await page.getByRole("table").getByRole("link", { name: "host1" }).first().click();
+    await shown(title("host1"));
+    await explain("home-grafana-1", "home-postgres-2");
+    await shown(map);
+  },
+  generateServer(4, 2),
+);
+
+await signedIn(
+  "the services of a large cluster come in pages, and fit a phone with their hosts",
+  async ({ page, server }) => {
+    await until(async () => (await rows(page)).length === 100);
+    const name = (server.topology.hosts[1]!.name = "a-host-with-a-very-long-name.rack-12.datacenter.example.com");
+    await page.setViewportSize({ width: 360, height: 700 });
+    await shown(page.getByRole("table").getByRole("link", { name }));
+    assert.equal(await page.locator(".page").evaluate((view) => view.scrollWidth - view.clientWidth), 0);
+  },
+  generateServer(1000, 50),
+);
+
+await scenario("a single host's services have no column for it", generateServer(2), "", async ({ page }) => {
+  await shown(button(page, "Address"));
+  assert.equal(await button(page, "Host").count(), 0);
+});
+
 await signedIn("small screens have room for the top bar and the verdict", async ({ page, explain, notices }) => {
   await page.setViewportSize({ width: 720, height: 360 });
   const heading = (await explain("api-1", "redis-1")).getByRole("heading", { level: 3 });

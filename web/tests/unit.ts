@@ -127,6 +127,14 @@ test("a container has the state of its service", () => {
   }
 });
 
+test("the services of a silent host are unknown, and raise no warning of their own", () => {
+  const topology = generateServer(2, 2);
+  topology.hosts[1]!.unavailable = "request timed out";
+  topology.services[0]!.state = "unknown";
+  const item = joinTopology(topology).endpoints[0]!;
+  assert.deepEqual([item.host.name, healthLabel(item), item.health], ["host2", "Unknown", "unknown"]);
+});
+
 test("objects with the same name get different links", () => {
   const topology = generateTopology(2, 1);
   topology.endpoints.push({ ...topology.endpoints[0]!, id: "f".repeat(64), host: topology.hosts[1]!.id });

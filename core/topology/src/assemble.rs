@@ -7,7 +7,7 @@ use model::{DriverKind, HostId, NetworkId, Subject};
 
 use crate::map::{Attachment, Endpoint, Host, Network, Store, Topology};
 use crate::report::{Inventory, Report};
-use crate::{Purpose, events, service, urls};
+use crate::{Purpose, events, service_list, urls};
 
 /// The outcome of querying one host.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +52,7 @@ impl<'a> Sources<'a> {
 }
 
 impl Topology {
-    /// Builds the topology. A host's report is trusted only for that host's own endpoints.
+    /// Builds the topology. A host's report is trusted only for that host's own endpoints and services.
     pub fn assemble(sources: &Sources<'_>) -> Self {
         let reports = sources.reports();
         let mut networks = merge_networks(sources, &reports);
@@ -99,9 +99,7 @@ impl Topology {
             topology.add_findings(&host.id, &findings);
             topology.add_findings(&host.id, &report.warnings);
         }
-        if let Some((_, report)) = reports.iter().find(|(host, _)| host.this) {
-            topology.services = service::with_findings(&report.services, &report.findings);
-        }
+        topology.services = service_list::merge(sources, &topology);
         topology
     }
 }

@@ -30,6 +30,7 @@ mod findings;
 mod map;
 mod report;
 mod service;
+mod service_list;
 mod subnet;
 #[cfg(test)]
 mod tests;

@@ -33,7 +33,8 @@ pub struct Topology {
     pub networks: Vec<Network>,
     /// Endpoints, sorted by name.
     pub endpoints: Vec<Endpoint>,
-    /// The LAN containers of a standalone host, including the stopped ones, sorted by name. Empty in a cluster.
+    /// The LAN containers of all hosts, including the stopped ones, sorted by name. Only those of the host that served
+    /// the request if the response is redacted.
     #[serde(default)]
     pub services: Vec<Service>,
     /// What does not work but raises no alarm, such as an unhealthy container or an internet outage.
@@ -171,7 +172,8 @@ pub struct Endpoint {
     pub name: String,
     /// Additional DNS names.
     pub aliases: Vec<String>,
-    /// The multicast DNS names that the container holds, such as `jellyfin.local`. Empty if its host has not reported.
+    /// The multicast DNS names that the container holds, such as `jellyfin.local`. If its host does not respond, those
+    /// that it reported last, if any.
     #[serde(default)]
     pub mdns_names: Vec<String>,
     /// The URLs of the mapped ports that are usually a web server's, such as `http://jellyfin.local`. Only for LAN

@@ -1,12 +1,12 @@
-//! The services of a standalone host: the URL and state of each LAN container, and who can reach its ports.
+//! The services of a host: the URL and state of each LAN container, and who can reach its ports.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use model::view::{EndpointView, Finding, NetworkView};
+use model::view::{EndpointView, NetworkView};
 use model::web::PORT_LABEL;
-use model::{EndpointId, PortProtocol, PublishedPorts, Subject, mdns};
+use model::{EndpointId, HostId, PortProtocol, PublishedPorts, mdns};
 use serde::{Deserialize, Serialize};
 
 use crate::{report, urls};
@@ -17,6 +17,8 @@ use crate::{report, urls};
 pub struct Service {
     /// Container name.
     pub name: String,
+    /// ID of its host. The host that serves the request sets it.
+    pub host: Option<HostId>,
     /// ID of its endpoint. Null unless it is attached.
     pub endpoint: Option<EndpointId>,
     /// Whether it can be used.
@@ -27,7 +29,7 @@ pub struct Service {
     pub url: Option<String>,
     /// The address that it has, or that is kept for it.
     pub address: Option<IpAddr>,
-    /// The ports that are open on its own addresses.
+    /// The ports that are open on its own addresses. Empty if its host has not reported them.
     pub open: Vec<OpenPorts>,
 }
 
@@ -52,7 +54,7 @@ pub enum ServiceState {
     Paused,
     /// Its health check fails.
     Unhealthy,
-    /// It is exposed, and its runtime does not respond or has its socket off.
+    /// Its host does not respond, or it is exposed and its runtime does not respond or has its socket off.
     Unknown,
     /// It is running, but it has lost its URL, or that did not open in the latest check.
     Warning,
@@ -93,7 +95,7 @@ impl Service {
 
     /// Describes a container that has no endpoint.
     pub fn detached(name: String, state: ServiceState) -> Self {
-        Self { name, endpoint: None, state, lan_name: None, url: None, address: None, open: Vec::new() }
+        Self { name, host: None, endpoint: None, state, lan_name: None, url: None, address: None, open: Vec::new() }
     }
 
     /// Describes an endpoint of the LAN `network`. `listeners` are its container's listening TCP sockets.
@@ -113,6 +115,7 @@ impl Service {
         };
         Self {
             name: view.name.clone(),
+            host: None,
             endpoint: Some(view.id.clone()),
             state,
             lan_name: view.mdns_names.first().cloned(),
@@ -121,20 +124,6 @@ impl Service {
             open: open_ports(view),
         }
     }
-}
-
-/// Sorts `services`, and marks those that one of the `findings` names.
-pub(crate) fn with_findings(services: &[Service], findings: &[Finding]) -> Vec<Service> {
-    let mut services = services.to_vec();
-    let of_containers = findings.iter().filter(|it| matches!(it.object, Subject::Endpoint | Subject::Container));
-    let named: BTreeSet<&String> = of_containers.map(|finding| &finding.name).collect();
-    for service in &mut services {
-        if named.contains(&service.name) && service.state != ServiceState::Restarting {
-            service.state = ServiceState::Problem;
-        }
-    }
-    services.sort_by(|a, b| (a.title(), &a.name).cmp(&(b.title(), &b.name)));
-    services
 }
 
 /// Returns the URLs of the mappings that lead to one of the `listeners`, or `None` if the container has none yet.

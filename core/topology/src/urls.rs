@@ -12,10 +12,24 @@ const MAX_RANGE: u16 = 4;
 /// The host is the container's first `.local` name, or else its IPv4 address. Another host may have reported the name,
 /// so it is used only if it cannot change the meaning of a URL.
 pub(crate) fn of(endpoint: &Endpoint, network: &Network) -> Vec<String> {
-    if network.driver == DriverKind::Overlay || network.internal {
+    if !is_lan(network) {
         return Vec::new();
     }
     mapped(endpoint, |_| true)
+}
+
+/// Returns whether other devices can reach the containers of `network` at their own addresses.
+pub(crate) fn is_lan(network: &Network) -> bool {
+    network.driver != DriverKind::Overlay && !network.internal
+}
+
+/// Returns whether `url` consists of a web scheme, `host` and at most a port.
+pub(crate) fn leads_to(url: &str, host: &str) -> bool {
+    let Some(authority) = url.strip_prefix("http://").or(url.strip_prefix("https://")) else { return false };
+    match authority.split_once(':') {
+        Some((name, port)) => name == host && port.parse::<u16>().is_ok(),
+        None => authority == host,
+    }
 }
 
 /// Returns the URLs of an endpoint that is known to be on a LAN, for the container's ports that pass `is_served`.
@@ -47,7 +61,7 @@ fn host(endpoint: &Endpoint) -> Option<String> {
     name.or(address.map(|address| address.to_string()))
 }
 
-fn is_local_name(name: &str) -> bool {
+pub(crate) fn is_local_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))

@@ -88,7 +88,8 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
 
     let stop = StopSignal::register()?;
     print_line(format!(
-        "\nOpen {}\n\nOne thing is broken: worker cannot reach redis:6379. Use Explain on the page to find out why.\n\
+        "\nOpen {}\n\nThe page starts with the services on the LAN. Its map shows every host and container.\n\
+         One thing is broken: worker cannot reach redis:6379. Use Explain on the page to find out why.\n\
          To use the command line of a host:",
         server.url()
     ));

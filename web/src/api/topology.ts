@@ -8,7 +8,7 @@ export interface Topology {
   hosts: Host[];
   networks: Network[];
   endpoints: Endpoint[];
-  /** The LAN containers of a standalone host, including the stopped ones. */
+  /** The LAN containers of all hosts, including the stopped ones. Without a token, only those of the serving host. */
   services: Service[];
   warnings: Finding[];
   events: HostEvent[];
@@ -16,6 +16,7 @@ export interface Topology {
 
 export interface Service {
   name: string;
+  host: string | null;
   endpoint: string | null;
   state:
     | "running"

@@ -37,7 +37,7 @@ export interface EndpointItem extends Base {
   host: HostItem;
   network: NetworkItem;
   addresses: string[];
-  /** Only a standalone host lists its services. */
+  /** Only a container on a LAN is a service. */
   service: Service | undefined;
 }
 

@@ -32,7 +32,9 @@ export const isLocked = (host: Host, { redacted }: Topology) => redacted && !hos
 
 /** Returns the state of a container that does not simply run, in the words of the list of services. */
 function unusualState({ stopped, not_ready }: Endpoint, host: Host, service?: Service) {
-  if (service && service.state !== "running") return SERVICE_STATES[service.state];
+  // A silent host is one problem, so its containers are not flagged as well.
+  const isUnreported = service?.state === "unknown" && isSilent(host);
+  if (service && service.state !== "running" && !isUnreported) return SERVICE_STATES[service.state];
   if (stopped) return SERVICE_STATES.stopped;
   return not_ready && !isSilent(host) ? SERVICE_STATES.not_ready : undefined;
 }

@@ -20,7 +20,7 @@ function explainSelection() {
 const SHORTCUTS = [
   { key: "/", label: "Search", run: () => showDialog("search") },
   { key: "e", label: "Explain a path from the selection", run: explainSelection },
-  { key: "s", label: "Show the services of a single host", run: () => navigate({ view: "services" }) },
+  { key: "s", label: "Show the services", run: () => navigate({ view: "services" }) },
   { key: "m", label: "Show the map", run: () => navigate({ view: "map" }) },
   { key: "l", label: "Show the list", run: () => navigate({ view: "list" }) },
   { key: "a", label: "Show the address map", run: () => navigate({ view: "addresses" }) },

@@ -77,7 +77,7 @@ export const useRoute = create<Route>(() => parse(location.hash));
 export const viewsOf = ({ topology }: Cluster) =>
   VIEWS.filter((view) => view !== "services" || topology.services.length > 0);
 
-/** Returns the view to show. A standalone host starts with its services, and a cluster with its map. */
+/** Returns the view to show. The page starts with the services, or with the map if there are none. */
 export function useView(cluster: Cluster): View {
   const chosen = useRoute((route) => route.view);
   const views = viewsOf(cluster);
@@ -103,10 +103,11 @@ export const selecting = (item: Item): Partial<Route> => ({ panel: { kind: item.
 
 export const select = (item: Item) => navigate(selecting(item));
 
-/** Opens the panel beside the map, on which it draws the path, or beside the services if those are shown. */
+/** Opens the panel beside the map, on which it draws the path. A single host keeps showing its services instead. */
 export function openExplain(from = "", to = "", options = { dns: false, ipv6: false }) {
-  const hasServices = !!useLive.getState().cluster?.topology.services.length;
-  const showsServices = hasServices && (useRoute.getState().view ?? "services") === "services";
+  const topology = useLive.getState().cluster?.topology;
+  const isServer = !!topology && !topology.clustered && topology.services.length > 0;
+  const showsServices = isServer && (useRoute.getState().view ?? "services") === "services";
   navigate({ view: showsServices ? "services" : "map", panel: { kind: "explain", from, to, ...options } });
 }
 

@@ -1,4 +1,4 @@
-/** The first view of a standalone host: each service with its URL, its state and who can reach its ports. */
+/** The first view: each service with its URL, its state, its host in a cluster, and who can reach its ports. */
 
 import { SearchX } from "lucide-react";
 import { useMemo } from "react";
@@ -15,7 +15,7 @@ import { ItemLink } from "../ui/Item.tsx";
 import { Url } from "../ui/Url.tsx";
 import { type Column, Table } from "./Table.tsx";
 
-type Row = Service & { item: Item | undefined };
+type Row = Service & { item: Item | undefined; hostItem: Item | undefined };
 
 const AUDIENCES = {
   lan: { label: "LAN", title: "Every device on the LAN" },
@@ -32,7 +32,14 @@ function OpenPorts({ open }: Row) {
   ));
 }
 
-const COLUMNS: Column<Row>[] = [
+const HOST_COLUMN: Column<Row> = {
+  title: "Host",
+  cell: ({ hostItem }) => hostItem && <ItemLink item={hostItem} />,
+  order: ({ hostItem }) => hostItem?.name ?? "",
+  className: "service-host",
+};
+
+const CLUSTER_COLUMNS: Column<Row>[] = [
   {
     title: "Service",
     cell: (row) => (row.item ? <ItemLink item={row.item} /> : serviceTitle(row)),
@@ -41,7 +48,8 @@ const COLUMNS: Column<Row>[] = [
   },
   {
     title: "URL",
-    cell: ({ open, url, lan_name }) => (open.length > 0 && url ? <Url url={url} /> : (url ?? lan_name)),
+    cell: ({ state, open, url, lan_name }) =>
+      url && (state === "running" || open.length > 0) ? <Url url={url} /> : (url ?? lan_name),
     order: ({ url, lan_name }) => lan_name ?? url ?? "",
     className: "service-url",
   },
@@ -51,6 +59,7 @@ const COLUMNS: Column<Row>[] = [
     order: ({ state }) => Object.keys(SERVICE_STATES).indexOf(state),
     className: "status",
   },
+  HOST_COLUMN,
   {
     title: "Address",
     cell: ({ address }) => <code>{address}</code>,
@@ -65,9 +74,13 @@ const COLUMNS: Column<Row>[] = [
   },
 ];
 
-function matches({ name, url, lan_name, address, state, open, item }: Row, filter: string): boolean {
+const STANDALONE_COLUMNS = CLUSTER_COLUMNS.filter((column) => column !== HOST_COLUMN);
+
+function matches({ name, url, lan_name, address, state, open, item, hostItem }: Row, filter: string): boolean {
   const ports = open.flatMap(({ to, ports }) => [AUDIENCES[to].label, ports]);
-  const text = [name, url, lan_name, address, SERVICE_STATES[state].label, ...ports].join(" ").toLowerCase();
+  const text = [name, url, lan_name, address, SERVICE_STATES[state].label, hostItem?.name, ...ports]
+    .join(" ")
+    .toLowerCase();
   const words = filter.toLowerCase().split(/\s+/);
   return words.every((word) => text.includes(word)) || (!!item && search([item], filter).length > 0);
 }
@@ -86,12 +99,17 @@ function Totals({ services }: { services: Service[] }) {
 }
 
 export function ServicesView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
-  const { services } = cluster.topology;
+  const { services, clustered, redacted, hosts } = cluster.topology;
   const filter = useRoute((route) => route.filter);
   const rows = useMemo(() => {
-    const all = services.map((service) => ({ ...service, item: cluster.byId.get(service.endpoint ?? "") }));
+    const all = services.map((service) => ({
+      ...service,
+      item: cluster.byId.get(service.endpoint ?? ""),
+      hostItem: clustered ? cluster.byId.get(service.host ?? "") : undefined,
+    }));
     return all.filter((row) => matches(row, filter));
   }, [cluster, filter]);
+  const columns = clustered ? CLUSTER_COLUMNS : STANDALONE_COLUMNS;
   return (
     <div className="page services">
       <div className="page-toolbar">
@@ -99,9 +117,12 @@ export function ServicesView({ cluster, selected }: { cluster: Cluster; selected
         <Filter />
       </div>
       {rows.length > 0 ? (
-        <Table label="Services" rows={rows} columns={COLUMNS} itemOf={({ item }) => item} selected={selected} />
+        <Table label="Services" rows={rows} columns={columns} itemOf={({ item }) => item} selected={selected} />
       ) : (
         <Empty icon={SearchX} title="No services match the filter" />
+      )}
+      {redacted && hosts.length > 1 && (
+        <p className="table-note muted">Unlock the page to see the services of other hosts.</p>
       )}
     </div>
   );

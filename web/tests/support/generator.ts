@@ -3,7 +3,7 @@
 import { hash } from "node:crypto";
 import type { Party, Place, Report, Step } from "../../src/api/explain.ts";
 import type { Counters, Stats } from "../../src/api/stats.ts";
-import type { Endpoint, Host, Interface, Network, Topology } from "../../src/api/topology.ts";
+import type { Endpoint, Host, Interface, Network, Service, Topology } from "../../src/api/topology.ts";
 import { formatAddress, parseBlock, sizeOf } from "../../src/model/addresses.ts";
 
 const SERVICES = ["api", "grafana", "postgres", "pihole", "redis", "worker", "mqtt", "caddy", "jellyfin", "backup"];
@@ -103,16 +103,18 @@ export function generateTopology(hostCount: number, endpointCount: number): Topo
   return topology;
 }
 
-/** Returns a standalone host whose last service is stopped. */
-export function generateServer(serviceCount: number): Topology {
-  const topology = { ...generateTopology(1, 0), clustered: false };
+/** Returns a standalone host, or a cluster if it has several, whose last service is stopped. */
+export function generateServer(serviceCount: number, hostCount = 1): Topology {
+  const topology = { ...generateTopology(hostCount, 0), clustered: hostCount > 1 };
   for (let index = 1; index < serviceCount; index++) {
     const name = `${SERVICES[index % SERVICES.length]}-${index}`;
-    const { id, addresses } = attach(topology, `home-${name}`, topology.hosts[0]!, topology.networks[1]!);
+    const host = topology.hosts[index % hostCount]!;
+    const { id, addresses } = attach(topology, `home-${name}`, host, topology.networks[1]!);
     const place = { lan_name: `${name}.local`, url: `http://${name}.local`, address: addresses[0]!.split("/")[0]! };
-    topology.services.push({ ...place, name, endpoint: id, state: "running", open: [{ to: "lan", ports: "80, 81" }] });
+    const open: Service["open"] = [{ to: "lan", ports: "80, 81" }];
+    topology.services.push({ ...place, name, host: host.id, endpoint: id, state: "running", open });
   }
-  const place = { lan_name: "wiki.local", url: "http://wiki.local", address: null };
+  const place = { lan_name: "wiki.local", url: "http://wiki.local", address: null, host: topology.hosts[0]!.id };
   topology.services.push({ ...place, name: "wiki", endpoint: null, state: "stopped", open: [] });
   return topology;
 }

@@ -172,8 +172,8 @@ enum Command {
     Events(events::Args),
     /// Show the health of services, networks and hosts
     ///
-    /// In a large tree, healthy entries are folded, but problems are always shown. A host that does not respond is
-    /// marked as partial. Set `NO_COLOR` to turn off colors.
+    /// In a large table or tree, healthy entries are folded, but problems are always shown. A host that does not
+    /// respond is marked as partial, and the state of its services is unknown. Set `NO_COLOR` to turn off colors.
     #[command(alias = "info")]
     Status(status::Args),
     /// Show your services and a live map in a browser

@@ -147,8 +147,8 @@ impl Redact for EndpointView {
 impl Redact for topology::Service {
     fn redact(self) -> Self {
         // Any local user can find the open ports by connecting to them.
-        let Self { name, endpoint, state, lan_name, url, address, open } = self;
-        Self { name, endpoint, state, lan_name, url, address, open }
+        let Self { name, host, endpoint, state, lan_name, url, address, open } = self;
+        Self { name, host, endpoint, state, lan_name, url, address, open }
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod access;
 mod advice;
+mod cluster_status;
 mod host;
 mod identity;
 mod kept;

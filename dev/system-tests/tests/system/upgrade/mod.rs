@@ -4,6 +4,7 @@
 
 mod access;
 mod definitions;
+mod status;
 
 use std::path::PathBuf;
 

@@ -70,6 +70,25 @@ fn services_have_the_states_that_docker_reports() {
 }
 
 #[test]
+fn lists_the_services_of_a_cluster() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::start(&underlay, &etcd);
+    cluster.ok(0, "network create --subnet 10.1.0.0/24 -o parent=eth0 lan");
+    for host in 0..2 {
+        cluster.wait_for_network(host, "lan");
+        cluster.ok(host, &format!("run -d --name web{host} --net lan --ip 10.1.0.1{host} -p 80:80 sleep 3600"));
+    }
+
+    let server = WebServer::start(&cluster.daemons[0], &[]).unwrap();
+    serve(spawn(&underlay.hosts[0], "cluster-services", &[server.url()]), |request| match request {
+        "disconnect the host" => underlay.connect(1, false),
+        "reconnect the host" => underlay.connect(1, true),
+        other => panic!("unknown request {other:?}"),
+    });
+}
+
+#[test]
 fn follows_attach_detach_host_loss_and_store_outage() {
     let underlay = Underlay::new(2);
     let mut etcd = underlay.etcd(1);

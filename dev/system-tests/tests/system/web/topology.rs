@@ -44,6 +44,7 @@ fn topology_follows_the_cluster_and_is_partial_without_a_host() {
         testkit::wait_for("all hosts", || Some(fresh(&cluster.daemons[0])).filter(|t| t["partial"] == false));
     let h1 = named(&topology["hosts"], "h1");
     let lan = named(&topology["networks"], "lan");
+    assert_eq!(column(&topology["services"], "host"), json!([h1["id"]]));
     assert_eq!(named(&h1["interfaces"], "eth0")["underlay"], true, "{h1}");
     assert_eq!(lan["hosts"], json!([{"host": h1["id"], "interface": "eth0", "multicast": null}]));
     assert_eq!(lan["subnets"][0]["in_use"], 5, "{lan}");
@@ -63,6 +64,7 @@ fn topology_follows_the_cluster_and_is_partial_without_a_host() {
     until!(is_from_store(fresh(&cluster.daemons[0])) && is_from_store(viewed(&cluster)));
     let public = poll(&cluster, &[]).json();
     assert_eq!(column(&public["hosts"], "unavailable"), json!([null, null]), "other hosts are not queried");
+    assert_eq!(public["services"], json!([]));
     assert_eq!((&public["store"]["name"], column(&public["hosts"], "address")), (&json!("etcd"), json!([null, null])));
     assert!(public["networks"].as_array().unwrap().iter().all(|network| network["vni"].is_null()), "{public}");
 
@@ -133,8 +135,9 @@ fn every_host_prints_only_the_urls_that_have_a_listener() {
     let ports = "-p 3000:3000 -p 5000:5000 -p 8096:8096";
     cluster.ok(1, &format!("run -d --name nas --net lan --ip 10.1.0.9 {ports} busybox httpd -f -p 5000"));
 
+    // The table and the tree each have the URL.
     for host in [0, 1] {
-        until_eq("the URLs", &vec!["http://10.1.0.9:5000".to_owned()], || {
+        until_eq("the URLs", &vec!["http://10.1.0.9:5000".to_owned(); 2], || {
             let status = cluster.ok(host, "status --all");
             Vec::from_iter(status.split_whitespace().filter(|word| word.starts_with("http://10.1.")).map(String::from))
         });

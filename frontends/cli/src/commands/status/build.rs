@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::view::{self, HostState, MemberView};
-use model::{HostId, NetworkId, Subject};
+use model::{EndpointId, HostId, NetworkId, Subject};
 use topology::{Endpoint, Finding, Host, Interface, Network, Topology};
 
 use super::tree::{Kind, Node, Problem};
@@ -75,6 +75,8 @@ struct Builder<'a> {
     endpoints: BTreeMap<(&'a HostId, &'a NetworkId), Vec<&'a Endpoint>>,
     /// The addresses of each network's endpoints on all hosts.
     addresses: BTreeMap<&'a NetworkId, Vec<IpAddr>>,
+    /// The endpoints that have a row in the table of services.
+    listed: BTreeSet<&'a EndpointId>,
     /// The networks that appear under a host.
     shown: BTreeSet<&'a NetworkId>,
 }
@@ -82,8 +84,15 @@ struct Builder<'a> {
 impl<'a> Builder<'a> {
     fn new(topology: &'a Topology) -> Self {
         let names = topology.hosts.iter().map(|host| (&host.id, host.name.as_str())).collect();
-        let mut builder =
-            Self { topology, names, endpoints: BTreeMap::new(), addresses: BTreeMap::new(), shown: BTreeSet::new() };
+        let listed = topology.services.iter().filter_map(|service| service.endpoint.as_ref()).collect();
+        let mut builder = Self {
+            topology,
+            names,
+            listed,
+            endpoints: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            shown: BTreeSet::new(),
+        };
 
         for endpoint in &topology.endpoints {
             builder.endpoints.entry((&endpoint.host, &endpoint.network)).or_default().push(endpoint);
@@ -182,7 +191,7 @@ impl<'a> Builder<'a> {
             .map(|address| address.addr().to_string().len())
             .max()
             .unwrap_or(0);
-        node.children = endpoints.iter().map(|endpoint| self.container(endpoint, address_width)).collect();
+        node.children = endpoints.iter().map(|endpoint| self.container(endpoint, network, address_width)).collect();
         parent.children.push(node);
     }
 
@@ -206,8 +215,9 @@ impl<'a> Builder<'a> {
         node
     }
 
-    fn container(&self, endpoint: &Endpoint, address_width: usize) -> Node {
+    fn container(&self, endpoint: &Endpoint, network: &Network, address_width: usize) -> Node {
         let mut node = Node::new(Kind::Container, &endpoint.name);
+        node.is_listed = self.listed.contains(&endpoint.id) && features::is_plain(endpoint, network);
         let addresses = endpoint.addresses.iter().map(|address| Line::new(Tone::Plain, address.addr().to_string()));
         node.details.extend(addresses.map(|address| address.pad(address_width)));
         if endpoint.stopped {

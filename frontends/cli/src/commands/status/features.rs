@@ -69,6 +69,14 @@ pub(super) fn add_names(node: &mut Node, endpoint: &Endpoint) {
     }
 }
 
+/// Returns whether a container has neither a problem nor a feature that only the tree shows.
+pub(super) fn is_plain(endpoint: &Endpoint, network: &Network) -> bool {
+    endpoint.findings.is_empty()
+        && endpoint.policy.is_none()
+        && endpoint.floating_ips.is_empty()
+        && endpoint.bandwidth == network.bandwidth
+}
+
 pub(super) fn add_endpoint_details(node: &mut Node, endpoint: &Endpoint) {
     for address in &endpoint.floating_ips {
         node.detail(Tone::Plain, format!("holds {address}"));

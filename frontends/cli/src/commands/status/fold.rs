@@ -1,10 +1,15 @@
-//! Shortens a large tree by replacing healthy entries with counts. Problems, and the paths to them, always stay.
+//! Shortens a large tree or table by replacing healthy entries with counts. Problems, and the paths to them, always
+//! stay.
+
+use std::collections::BTreeMap;
+
+use topology::{Service, ServiceState, Topology};
 
 use super::tree::{Kind, Node};
 use crate::output;
 use crate::output::style::Tone;
 
-/// A tree with more entries than this is folded.
+/// A tree or table with more entries than this is folded.
 const MAX_ENTRIES: usize = 60;
 /// Number of healthy children of each kind that an entry of a folded tree keeps.
 const VISIBLE_CHILDREN: usize = 5;
@@ -31,6 +36,40 @@ pub(super) fn fold(roots: &mut Vec<Node>) -> bool {
         }
     }
     size(roots) < full_size
+}
+
+/// Returns the services that a folded table keeps, in their original order.
+///
+/// All that need attention stay. The hosts take turns to fill the remaining rows, so that a busy or silent one does not
+/// crowd out the others. This host goes first, followed by the silent ones, and each starts with what is not running.
+pub(super) fn fold_services<'a>(services: &[&'a Service], topology: &Topology) -> Vec<&'a Service> {
+    let mut hosts = Vec::from_iter(&topology.hosts);
+    hosts.sort_by_key(|host| (!host.this, host.unavailable.is_none()));
+    let places: BTreeMap<_, _> = hosts.iter().enumerate().map(|(place, host)| (Some(&host.id), place)).collect();
+
+    let (mut healthy, mut kept): (Vec<usize>, Vec<usize>) =
+        (0..services.len()).partition(|index| is_foldable(services[*index].state));
+    healthy.sort_by_key(|index| services[*index].state == ServiceState::Running);
+
+    let mut counts = BTreeMap::new();
+    let mut queue = Vec::new();
+    for index in healthy {
+        let place = places.get(&services[index].host.as_ref()).copied();
+        let count: &mut usize = counts.entry(place).or_default();
+        queue.push((*count / VISIBLE_CHILDREN, place, *count, index));
+        *count += 1;
+    }
+    queue.sort_unstable();
+    queue.truncate(MAX_ENTRIES.saturating_sub(kept.len()));
+
+    kept.extend(queue.into_iter().map(|(.., index)| index));
+    kept.sort_unstable();
+    kept.into_iter().map(|index| services[index]).collect()
+}
+
+/// A silent host or runtime is one problem, however many services it has, and the summary counts those.
+fn is_foldable(state: ServiceState) -> bool {
+    matches!(state, ServiceState::Running | ServiceState::Stopped | ServiceState::Unknown)
 }
 
 /// Counts the entries other than notes.
@@ -107,5 +146,5 @@ fn note(hidden: &[Node], kind: Kind) -> Node {
 }
 
 fn containers(node: &Node) -> usize {
-    node.sum(&|node| usize::from(node.kind == Kind::Container))
+    node.sum(&|node| usize::from(node.kind == Kind::Container) + node.listed_children)
 }

@@ -1,7 +1,7 @@
-//! `trunkline status`: the overall health, followed by a tree of hosts, interfaces, networks and containers.
+//! `trunkline status`: the overall health, the services, and a tree of hosts, interfaces, networks and containers.
 //!
 //! [`render`] is a pure function. It [builds](build) a tree from the topology, [folds](fold) it if it is large, and
-//! [draws](tree) it below the [`summary`]. A standalone host lists its [`services`] in between.
+//! [draws](tree) it below the [`summary`]. The table of [`services`] stands in between.
 
 mod build;
 mod features;
@@ -126,15 +126,15 @@ fn render(
     let problems = roots.iter().map(Node::count_problems).sum();
     let mut lines = summary::summary(status, topology, problems, verbose, width);
 
-    if let Some(topology) = topology.filter(|topology| !topology.services.is_empty()) {
-        let is_expanded = *selection != Selection::default();
-        if selection.network.is_none() {
-            lines.extend(services::table(&topology.services, is_expanded, table_width));
-        }
-        if !is_expanded {
-            for root in &mut roots {
-                services::remove_listed(root, topology);
-            }
+    let is_expanded = *selection != Selection::default();
+    if let Some(topology) = topology
+        && selection.network.is_none()
+    {
+        lines.extend(services::table(topology, selection.host.as_deref(), is_expanded, table_width));
+    }
+    if !is_expanded {
+        for root in &mut roots {
+            root.remove_listed();
         }
     }
 
@@ -144,7 +144,7 @@ fn render(
     if let Some(name) = &selection.network {
         roots.retain_mut(|root| root.keep_network(name));
     }
-    let is_folded = if *selection == Selection::default() { fold::fold(&mut roots) } else { false };
+    let is_folded = !is_expanded && fold::fold(&mut roots);
     lines.extend(tree::draw(&roots, width));
 
     let mut notes = Vec::new();

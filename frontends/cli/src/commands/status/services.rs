@@ -1,35 +1,51 @@
-//! The table of services with which the status of a standalone host starts.
+//! The table of services with which the status starts. In a cluster, it has a column for their hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use topology::{Audience, Service, ServiceState, Topology};
 
-use super::tree::{Kind, Node};
+use super::fold;
 use crate::output;
 use crate::output::style;
 use crate::output::style::{Line, Tone};
 
-/// The most services that are listed without `--all`.
-const MAX_ROWS: usize = 60;
-/// The width to which names are shortened at most. The URL repeats them.
+/// The width to which names are shortened at most. The URL repeats that of a service.
 const MIN_NAME_WIDTH: usize = 10;
 const GAP: usize = 2;
 
-const HEADINGS: [&str; 5] = ["SERVICE", "URL", "STATE", "ADDRESS", "OPEN TO"];
-/// The number of columns that are shown even if they do not fit.
-const ESSENTIAL_COLUMNS: usize = 3;
+const HEADINGS: [&str; 6] = ["SERVICE", "URL", "STATE", "HOST", "ADDRESS", "OPEN TO"];
+const HOST_COLUMN: usize = 3;
+/// The number of columns at the end that are left out if they do not fit.
+const OPTIONAL_COLUMNS: usize = 2;
 
 type Cell = (Tone, String);
 
-/// Formats each service on one line, without the last columns if they do not fit. With `all`, those follow on further
-/// lines. Without it, a long list leaves out running services.
-pub(super) fn table(services: &[Service], all: bool, width: usize) -> Vec<Line> {
-    let mut shown: Vec<&Service> = services.iter().collect();
-    shown.sort_by_key(|service| service.state == ServiceState::Running);
-    shown.truncate(if all { usize::MAX } else { MAX_ROWS });
-    shown.sort_by_key(|service| (service.title(), &service.name));
+/// Formats each service, or each of the host named `host`, on one line, without the last columns if they do not fit.
+/// With `all`, those follow on further lines. Without it, a long list is folded.
+pub(super) fn table(topology: &Topology, host: Option<&str>, all: bool, width: usize) -> Vec<Line> {
+    let names: BTreeMap<_, _> = topology.hosts.iter().map(|host| (&host.id, host.name.as_str())).collect();
+    let host_of = |service: &Service| service.host.as_ref().and_then(|id| names.get(id)).copied();
 
-    let mut rows = vec![HEADINGS.map(|title| (Tone::Dim, title.to_owned()))];
-    rows.extend(shown.iter().map(|service| cells(service)));
-    let widths = column_widths(&rows, width);
+    let mut services = Vec::from_iter(&topology.services);
+    if host.is_some() && topology.clustered {
+        services.retain(|service| host_of(service) == host);
+    }
+    if services.is_empty() {
+        return Vec::new();
+    }
+    let shown = if all { services.clone() } else { fold::fold_services(&services, topology) };
+
+    let mut rows = vec![Vec::from(HEADINGS.map(|title| (Tone::Dim, title.to_owned())))];
+    rows.extend(shown.iter().map(|service| cells(service, host_of(service).unwrap_or("-"))));
+    if !topology.clustered {
+        for cells in &mut rows {
+            cells.remove(HOST_COLUMN);
+        }
+    }
+    let mut widths = column_widths(&rows, width);
+    if topology.clustered {
+        shorten_hosts(&mut widths, &names.values().copied().collect(), width);
+    }
 
     let mut lines = vec![Line::default()];
     for (index, cells) in rows.iter().enumerate() {
@@ -42,26 +58,47 @@ pub(super) fn table(services: &[Service], all: bool, width: usize) -> Vec<Line> 
         }
     }
 
+    let hidden_columns = rows[0].len() - widths.len();
     if shown.len() < services.len() {
         lines.push(Line::new(Tone::Dim, format!("Add --all to see {} more.", services.len() - shown.len())));
-    } else if !all && widths.len() < HEADINGS.len() {
-        let hidden = if widths.len() == ESSENTIAL_COLUMNS { "addresses and open ports" } else { "open ports" };
+    } else if !all && hidden_columns > 0 {
+        let hidden = if hidden_columns == OPTIONAL_COLUMNS { "addresses and open ports" } else { "open ports" };
         lines.push(Line::new(Tone::Dim, format!("Add --all to see the {hidden}.")));
+    }
+    if topology.redacted && topology.hosts.len() > 1 && host.is_none() {
+        lines.push(Line::new(Tone::Dim, "Run with sudo to see the services of other hosts."));
     }
     lines
 }
 
 /// Returns the widths of the columns that fit into `width`.
-fn column_widths(rows: &[[Cell; 5]], width: usize) -> Vec<usize> {
+fn column_widths(rows: &[Vec<Cell>], width: usize) -> Vec<usize> {
     let widest = |column: usize| rows.iter().map(|cells| style::width(&cells[column].1)).max().unwrap_or_default();
-    let excess = |widths: &[usize]| (widths.iter().sum::<usize>() + GAP * (widths.len() - 1)).saturating_sub(width);
+    let columns = rows[0].len();
 
-    let mut widths: Vec<usize> = (0..HEADINGS.len()).map(widest).collect();
-    while excess(&widths) > 0 && widths.len() > ESSENTIAL_COLUMNS {
+    let mut widths: Vec<usize> = (0..columns).map(widest).collect();
+    while excess(&widths, width) > 0 && widths.len() > columns - OPTIONAL_COLUMNS {
         widths.pop();
     }
-    widths[0] -= excess(&widths).min(widths[0].saturating_sub(MIN_NAME_WIDTH));
+    widths[0] -= excess(&widths, width).min(widths[0].saturating_sub(MIN_NAME_WIDTH));
     widths
+}
+
+/// Narrows the column of the hosts until the table fits into `width`, but only as long as their `names` still differ.
+fn shorten_hosts(widths: &mut [usize], names: &BTreeSet<&str>, width: usize) {
+    while excess(widths, width) > 0 && widths[HOST_COLUMN] > MIN_NAME_WIDTH {
+        let narrower = widths[HOST_COLUMN] - 1;
+        let shortened: BTreeSet<String> = names.iter().map(|name| style::truncate(name, narrower)).collect();
+        if shortened.len() < names.len() {
+            return;
+        }
+        widths[HOST_COLUMN] = narrower;
+    }
+}
+
+/// Returns by how much columns with `widths` are wider than `width`.
+fn excess(widths: &[usize], width: usize) -> usize {
+    (widths.iter().sum::<usize>() + GAP * (widths.len() - 1)).saturating_sub(width)
 }
 
 fn row(cells: &[Cell], widths: &[usize]) -> Line {
@@ -109,14 +146,15 @@ fn describe(state: ServiceState) -> (Tone, &'static str) {
     }
 }
 
-fn cells(service: &Service) -> [Cell; 5] {
+fn cells(service: &Service, host: &str) -> Vec<Cell> {
     let (tone, state) = describe(service.state);
-    let opens = service.url.is_some() && !service.open.is_empty();
+    let opens = service.url.is_some() && (service.state == ServiceState::Running || !service.open.is_empty());
     let url = service.url.as_deref().or(service.lan_name.as_deref()).unwrap_or("-");
-    [
+    vec![
         (Tone::Plain, service.title().to_owned()),
         (if opens { Tone::Accent } else { Tone::Dim }, url.to_owned()),
         (tone, state.to_owned()),
+        (Tone::Plain, host.to_owned()),
         (Tone::Dim, service.address.map_or("-".into(), |address| address.to_string())),
         (Tone::Plain, open_ports(service)),
     ]
@@ -134,25 +172,4 @@ fn open_ports(service: &Service) -> String {
         entries.push(format!("{audience}: {}", open.ports));
     }
     entries.join("; ")
-}
-
-/// Removes the containers below `node` about which the tree would say no more than the table.
-pub(super) fn remove_listed(node: &mut Node, topology: &Topology) {
-    if node.kind != Kind::Network {
-        for child in &mut node.children {
-            remove_listed(child, topology);
-        }
-        return;
-    }
-
-    let Some(network) = topology.networks.iter().find(|network| network.name == node.name) else { return };
-    for endpoint in topology.endpoints.iter().filter(|endpoint| endpoint.network == network.id) {
-        let is_plain = endpoint.findings.is_empty()
-            && endpoint.policy.is_none()
-            && endpoint.floating_ips.is_empty()
-            && endpoint.bandwidth == network.bandwidth;
-        if is_plain && topology.services.iter().any(|service| service.endpoint.as_ref() == Some(&endpoint.id)) {
-            node.children.retain(|child| child.name != endpoint.name);
-        }
-    }
 }

@@ -46,6 +46,10 @@ pub(super) struct Node {
     pub(super) has_warning: bool,
     /// Whether the node is the host on which the command runs.
     pub(super) is_local: bool,
+    /// Whether the node is a container about which the tree would say no more than the table of services.
+    pub(super) is_listed: bool,
+    /// The number of children that were left to that table.
+    pub(super) listed_children: usize,
     pub(super) children: Vec<Node>,
 }
 
@@ -60,6 +64,8 @@ impl Node {
             is_checked: false,
             has_warning: false,
             is_local: false,
+            is_listed: false,
+            listed_children: 0,
             children: Vec::new(),
         }
     }
@@ -75,6 +81,14 @@ impl Node {
 
     pub(super) fn count_problems(&self) -> usize {
         self.sum(&|node| node.problems.len())
+    }
+
+    /// Removes the containers that are left to the table of services.
+    pub(super) fn remove_listed(&mut self) {
+        self.listed_children += self.children.extract_if(.., |child| child.is_listed).count();
+        for child in &mut self.children {
+            child.remove_listed();
+        }
     }
 
     /// Removes everything but the network `name` and the path to it. Returns whether the network was found.

@@ -15,6 +15,7 @@ mod interfaces;
 mod replies;
 mod report;
 mod services;
+mod states;
 mod stored;
 
 use std::time::Duration;
@@ -68,7 +69,9 @@ fn redacted(app: &App) -> Topology {
     let hosts = app.engine.cached_hosts().redact();
     let this = hosts.iter().find(|host| host.this);
     let networks = app.engine.networks();
-    let services = services::list(app, &networks).redact();
+    let local = app.engine.local_view().networks();
+    let deadline = None;
+    let services = Some(services::list(app, &local, deadline).redact());
     let mut stored = this.map(|host| Inventory::new(&host.id, &networks.redact())).unwrap_or_default();
     services::mark_stopped(app, &mut stored);
     if let Some(this) = this
@@ -79,7 +82,7 @@ fn redacted(app: &App) -> Topology {
 
     let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
     // These only rule out URLs that the redacted endpoints have.
-    let served_urls = services::served_urls(app, &app.engine.local_view().networks());
+    let served_urls = services::served_urls(app, &local);
     let report = Report { inventory: stored.clone(), services, served_urls, ..Report::of_findings(findings) };
     let replies = hosts.iter().map(|host| (host, if host.this { Reply::Report(&report) } else { Reply::NotQueried }));
 

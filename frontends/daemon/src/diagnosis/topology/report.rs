@@ -4,7 +4,7 @@
 //! number of endpoints, as the cost does, so that viewers use a small and constant share of a CPU.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::Engine;
 use model::Timestamp;
@@ -18,6 +18,10 @@ use crate::app::remote::{Incoming, Query};
 use crate::app::topology_cache::{ReportCache, Versioned};
 use crate::http::document;
 use crate::http::response::ApiError;
+
+/// Time after the arrival of a query at which the report stops waiting for the runtimes. It leaves a margin within the
+/// calling host's timeout, so that a host whose Docker hangs does not look unreachable.
+const RUNTIMES_WAIT: Duration = Duration::from_millis(1500);
 
 /// Requests a host's report. The response is `None` if the report is one of those in `known`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -34,6 +38,10 @@ impl Query for ReportQuery {
     type Response = Option<Versioned>;
 
     fn handle(self, app: &App, incoming: &mut Incoming<'_>) -> Result<Self::Response, ApiError> {
+        // Another host can also be waiting for a cached report that is being built for this one.
+        let is_awaited = incoming.host().is_some() || (self.cached && app.is_clustered());
+        let deadline = is_awaited.then(|| Instant::now() + RUNTIMES_WAIT);
+
         let this = app.engine.cached_hosts().into_iter().find(|host| host.this);
         let this = this.ok_or_else(|| {
             ApiError::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, "the host has not registered with the store yet")
@@ -51,13 +59,13 @@ impl Query for ReportQuery {
                 }
                 Some(_) => checks.findings(app, Duration::ZERO),
             };
-            return Ok(Some(build(app, &this, findings)));
+            return Ok(Some(build(app, &this, findings, deadline)));
         }
 
         let findings = cached_findings(app, this.endpoints);
         let version = document::digest(&serde_json::to_vec(&(event_count(&app.engine), &findings)).unwrap_or_default());
-        let cached =
-            report.get(version, || (Arc::new(build(app, &this, findings)), inventory_lifetime(this.endpoints)));
+        let cached = report
+            .get(version, || (Arc::new(build(app, &this, findings, deadline)), inventory_lifetime(this.endpoints)));
         if self.known.contains(&cached.digest) {
             return Ok(None);
         }
@@ -65,11 +73,11 @@ impl Query for ReportQuery {
     }
 }
 
-fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
+fn build(app: &App, this: &HostView, findings: Vec<Finding>, deadline: Option<Instant>) -> Versioned {
     let networks = app.engine.local_view().networks();
     let mut inventory = Inventory::new(&this.id, &networks);
     services::mark_stopped(app, &mut inventory);
-    let services = services::list(app, &networks);
+    let services = Some(services::list(app, &networks, deadline));
     let served_urls = services::served_urls(app, &networks);
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));

@@ -1,7 +1,7 @@
-//! Lists the services of a standalone host, and finds the URLs that have a listener on any host.
+//! Lists this host's services, and finds the URLs that have a listener.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use expose::view::{ExposeReport, ExposeState};
 use kernel::Namespace;
@@ -9,20 +9,17 @@ use model::view::{KeptFor, NetworkView};
 use model::{DriverKind, EndpointId, FindingCode};
 use topology::{Inventory, Service, ServiceState};
 
-use super::report;
+use super::{report, states};
 use crate::app::App;
-use crate::app::topology_cache::{Listeners, States};
+use crate::app::topology_cache::Listeners;
 
-const STATES_LIFETIME: Duration = Duration::from_secs(2);
 const LISTENERS_LIFETIME: Duration = Duration::from_secs(5);
 /// The most containers whose sockets are read. For each, the kernel walks its whole connection table.
 const MAX_INSPECTED: usize = 64;
 
-/// Returns the services on `networks`, or none in a cluster.
-pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
-    if app.is_clustered() {
-        return Vec::new();
-    }
+/// Returns the services on `networks`, which must have only this host's endpoints. Waits for the runtimes at most until
+/// `deadline`.
+pub(super) fn list(app: &App, networks: &[NetworkView], deadline: Option<Instant>) -> Vec<Service> {
     let lans = lans(networks);
     let listeners = cached_listeners(app, &lans);
 
@@ -48,16 +45,12 @@ pub(super) fn list(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     mark_url_warnings(app, exposed.as_ref(), &mut services);
 
     if !services.is_empty() {
-        let version = report::event_count(&app.engine);
-        let states = app.topology.states.get(version, || (read_states(app, &services), STATES_LIFETIME));
-        for service in &mut services {
-            service.state = states.get(&service.name).copied().unwrap_or(service.state);
-        }
+        states::update(app, &mut services, deadline);
     }
     services
 }
 
-/// Returns the URLs that lead to a listener, also in a cluster. `networks` must have only this host's endpoints.
+/// Returns the URLs that lead to a listener. `networks` must have only this host's endpoints.
 pub(super) fn served_urls(app: &App, networks: &[NetworkView]) -> BTreeMap<EndpointId, Vec<String>> {
     let lans = lans(networks);
     let listeners = cached_listeners(app, &lans);
@@ -100,33 +93,12 @@ fn mark_url_warnings(app: &App, exposed: Option<&ExposeReport>, services: &mut V
     }
 }
 
-/// Marks the exposed addresses whose containers are not running. A cluster has no list of services to show that.
+/// Marks the exposed addresses whose containers are not running.
 pub(super) fn mark_stopped(app: &App, inventory: &mut Inventory) {
     let Some(snapshot) = app.exposer.as_ref().and_then(|exposer| exposer.known_snapshot()) else { return };
     for endpoint in &mut inventory.endpoints {
         endpoint.stopped = snapshot.idle.contains_key(&endpoint.id);
     }
-}
-
-/// Asks the runtimes about `services`. `check` reports one that does not respond.
-fn read_states(app: &App, services: &[Service]) -> States {
-    let is_requested = false;
-    let listing = app.containers(is_requested);
-    let mut silences = app.exposer.as_ref().map(|exposer| exposer.silences()).unwrap_or_default();
-    silences.extend(listing.as_ref().err());
-
-    let mut states = States::new();
-    // An exposed address outlasts its container, so only the runtime knows whether that is running.
-    for endpoint in app.engine.exposed().endpoints() {
-        let runtime = endpoint.exposed.as_ref().and_then(|target| target.runtime);
-        if silences.iter().any(|silence| Some(silence.runtime()) == runtime) {
-            states.insert(endpoint.display_name(), ServiceState::Unknown);
-        }
-    }
-    for container in listing.iter().flatten().filter(|it| services.iter().any(|service| service.name == it.name())) {
-        states.extend(container.unusual_state().map(|state| (container.name().to_owned(), state)));
-    }
-    states
 }
 
 /// Reads the sockets of the containers whose URL depends on them, such as a Pi-hole without `ports`.
@@ -150,7 +122,8 @@ fn read_listeners(lans: &[&NetworkView]) -> Listeners {
 /// Returns the containers for which an address is kept, and those that are waiting to be exposed, by name.
 fn detached(app: &App, lans: &[&NetworkView], exposed: Option<&ExposeReport>) -> BTreeMap<String, Service> {
     let mut services = BTreeMap::new();
-    let all_kept = || lans.iter().flat_map(|network| &network.kept_addresses);
+    // The networks also list the addresses that are kept by hosts that are down.
+    let all_kept = || lans.iter().flat_map(|network| &network.kept_addresses).filter(|kept| kept.host.is_none());
     for kept in all_kept() {
         if let (KeptFor::Stopped, Some(name)) = (kept.reason, &kept.name) {
             let service = Service::detached(name.clone(), ServiceState::Stopped);

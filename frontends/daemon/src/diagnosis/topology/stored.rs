@@ -1,6 +1,6 @@
 //! Lists the containers of the hosts that send no report, even while the store does not respond.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -22,13 +22,15 @@ pub(super) fn read(app: &App, this: &HostId) -> Inventory {
     // If the thread cannot start, the sender is dropped and the wait ends immediately.
     let _ = thread::Builder::new().name("topology".into()).spawn(move || sender.send(engine.networks()));
 
-    if let Ok(networks) = receiver.recv_timeout(TIMEOUT)
-        && is_readable(app)
-    {
-        return Inventory::new(this, &networks);
-    }
-    let mut inventory = Inventory::new(this, &app.engine.cached_networks());
-    app.topology.last_known.complete(&mut inventory, this);
+    let mut inventory = match receiver.recv_timeout(TIMEOUT) {
+        Ok(networks) if is_readable(app) => Inventory::new(this, &networks),
+        _ => {
+            let mut inventory = Inventory::new(this, &app.engine.cached_networks());
+            app.topology.last_known.complete(&mut inventory, this);
+            inventory
+        }
+    };
+    app.topology.last_known.recall_names(&mut inventory);
     inventory
 }
 
@@ -40,6 +42,18 @@ pub(super) fn is_readable(app: &App) -> bool {
 impl LastKnown {
     pub(super) fn remember(&self, topology: &Topology) {
         self.0.lock().clone_from(&topology.endpoints);
+    }
+
+    /// Adds the `.local` names that the endpoints had last. The store does not have them, and a service is listed by
+    /// its name, so it would otherwise seem to be replaced by another when its host stops responding.
+    fn recall_names(&self, inventory: &mut Inventory) {
+        let known = self.0.lock();
+        let names: BTreeMap<_, _> = known.iter().map(|endpoint| (&endpoint.id, &endpoint.mdns_names)).collect();
+        for endpoint in &mut inventory.endpoints {
+            if let Some(names) = names.get(&endpoint.id) {
+                endpoint.mdns_names.clone_from(names);
+            }
+        }
     }
 
     /// Adds the endpoints of other hosts on the networks for which `inventory` has none. This host watches the networks

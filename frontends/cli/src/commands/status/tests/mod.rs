@@ -1,3 +1,5 @@
+mod cluster_services;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -93,7 +95,7 @@ fn assert_tree(topology: &Value, expected: &str) {
 
 #[test]
 fn healthy_cluster() {
-    assert_tree(&small(), include_str!("snapshots/healthy.txt"));
+    assert_tree(&small(), include_str!("../snapshots/healthy.txt"));
 }
 
 #[test]
@@ -104,7 +106,7 @@ fn details_need_verbose_unless_they_are_wrong() {
     };
     let mut status = status();
     let mut all = small();
-    assert_eq!(summary(&status, &all, true), include_str!("snapshots/verbose.txt"));
+    assert_eq!(summary(&status, &all, true), include_str!("../snapshots/verbose.txt"));
     all["networks"][1]["driver"] = json!("ipvlan");
     assert!(summary(&status, &all, false).contains("\nKernel:      ipvlan not available [kernel_module_missing]\n"));
     status.store_state = model::view::StoreState::Unreachable { since: model::Timestamp(0), reason: "refused".into() };
@@ -170,7 +172,7 @@ fn each_problem_is_shown_once_in_place() {
     all["endpoints"][0]["findings"] = json!([finding("interface_missing", "endpoint", "api", "it is missing", 1)]);
     all["store"]["findings"] = json!([finding("store_not_compacted", "store", "etcd", "history is too long", 1)]);
     (all["hosts"][1]["unavailable"], all["hosts"][1]["interfaces"]) = (json!("request timed out"), json!([]));
-    assert_tree(&all, include_str!("snapshots/problems.txt"));
+    assert_tree(&all, include_str!("../snapshots/problems.txt"));
 }
 
 #[test]
@@ -182,7 +184,7 @@ fn unprivileged_user_gets_the_description_of_the_code() {
     }
     all["networks"][1]["findings"] = json!([finding("pool_exhausted", "pool", "iot", "run with sudo", 1)]);
     all["networks"][1]["subnets"][0]["available"] = json!(0);
-    assert_tree(&all, include_str!("snapshots/redacted.txt"));
+    assert_tree(&all, include_str!("../snapshots/redacted.txt"));
 }
 
 #[test]
@@ -191,7 +193,7 @@ fn large_cluster_is_folded_around_its_problems() {
     all["endpoints"][789]["findings"] =
         json!([finding("address_conflict", "endpoint", "c10", "address is in use", 79)]);
     all["hosts"][89]["unavailable"] = json!("request timed out");
-    assert_tree(&all, include_str!("snapshots/folded.txt"));
+    assert_tree(&all, include_str!("../snapshots/folded.txt"));
 }
 
 #[test]
@@ -232,7 +234,7 @@ fn standalone_host_starts_with_its_services() {
     ]);
 
     let text = show(&all, &Selection::default());
-    assert!(text.starts_with(include_str!("snapshots/services.txt")), "{text}");
+    assert!(text.starts_with(include_str!("../snapshots/services.txt")), "{text}");
     assert!(!text.contains("─ paperless"), "{text}");
     assert!(show(&all, &Selection { all: true, ..Selection::default() }).contains("-1  192.168.1.102"));
 }

@@ -1,5 +1,7 @@
 //! Tests of merging reports and placing findings.
 
+mod services;
+
 use model::view::{self, Event, HostState, HostView, StoreState};
 use model::{DriverKind, EndpointId, FindingCode, HostId, NetworkId, Subject, Timestamp};
 
