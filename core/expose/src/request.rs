@@ -83,7 +83,7 @@ impl Choices {
     }
 
     /// Returns the key for what the user typed. The narrowest meaning wins, so that nothing is exposed by accident.
-    fn resolve(&self, target: &str, services: &[Service], request: &ExposeRequest) -> Result<String, Error> {
+    pub(crate) fn resolve(&self, target: &str, services: &[Service], request: &ExposeRequest) -> Result<String, Error> {
         let may_be_gone = request.undo;
         let name = target.strip_suffix(SUFFIX).unwrap_or(target);
         if let Some(port) = self.ports.keys().find(|port| *port == name || self.holds(&host_ports::key(port), name)) {

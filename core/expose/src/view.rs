@@ -87,6 +87,8 @@ pub struct ExposedService {
     pub taken_name: Option<String>,
     /// The other machine that has `taken_name`, such as `container films on nas` or `the device at 192.168.1.7`.
     pub taken_by: Option<String>,
+    /// How to free `taken_name`, if another host of the cluster holds it for a service that is not running.
+    pub held_name: Option<HeldName>,
     /// Its URL, if it has a web port.
     pub url: Option<String>,
     /// The container's port to which the URL leads.
@@ -101,6 +103,31 @@ pub struct ExposedService {
     pub behind: Option<String>,
     /// The reason that it was skipped, has failed or did not get the name that it asked for.
     pub reason: Option<String>,
+}
+
+/// A name that another host of the cluster holds for a service that is not running.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct HeldName {
+    /// The name, such as `jellyfin.local`.
+    pub name: String,
+    /// Name of that host.
+    pub host: String,
+    /// Name of the service's latest container there.
+    pub container: String,
+    /// Whether that container was removed, and not only stopped.
+    pub is_removed: bool,
+    /// The command that frees the name, on that host.
+    pub undo_command: String,
+}
+
+impl HeldName {
+    /// Says what the name is held for.
+    pub fn problem(&self) -> String {
+        let Self { name, host, container, is_removed, .. } = self;
+        let state = if *is_removed { "removed" } else { "stopped" };
+        format!("{name} is held for the {state} container {container} on {host}")
+    }
 }
 
 /// Whether a container is exposed.

@@ -186,6 +186,17 @@ impl<'a> Exposed<'a> {
         }
     }
 
+    /// Returns the exposed endpoint of another host that has both `address` and `name`, which lacks `.local`.
+    pub fn remote_holder(self, name: &str, address: IpAddr) -> Option<Endpoint> {
+        let registry = self.cx.registry.lock();
+        let mut exposed = registry.remote.values().filter(|endpoint| endpoint.exposed.is_some());
+        let is_holder = |endpoint: &&Endpoint| {
+            endpoint.aliases.iter().any(|alias| alias.as_str() == name)
+                && endpoint.ep_iface.addresses().any(|own| own.addr() == address)
+        };
+        exposed.find(is_holder).cloned()
+    }
+
     /// Returns the view of an endpoint, unless it has been detached.
     pub fn view(self, id: &EndpointId) -> Option<EndpointView> {
         objects::endpoint_view(self.cx, self.managers, id).ok()

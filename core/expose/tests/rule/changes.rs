@@ -273,3 +273,23 @@ fn label_of_a_vpn_container_releases_the_applications_behind_it() {
     let mut exposed = Exposed::with(&["vpn 1:80", "a behind=vpn"]);
     assert_eq!(exposed.after(0, &["vpn 1:80 trunkline.expose=false", "a behind=vpn"]), "release a");
 }
+
+#[test]
+fn only_a_service_that_does_not_run_is_offered_to_other_hosts() {
+    let films = "media/films 1:80";
+    for (before, after, expected) in [
+        (&[films][..], &[films][..], None),
+        (&[films], &[], Some(("media/films", true))),
+        (&[films], &["media/films 1:80 stopped"], Some(("media/films", false))),
+        (&["films 1:80", "media/films 2:80"], &["media/films 2:80"], Some(("films.local", true))),
+        (&["vpn 1:80", "films behind=vpn declares=80"], &["vpn 1:80 stopped", "films behind=vpn declares=80"], None),
+    ] {
+        let mut exposed = Exposed::with(before);
+        exposed.after(0, after);
+        let idle = exposed.snapshot(0).idle_services();
+        assert_eq!(idle.first().map(|it| (it.undo_argument.as_str(), it.is_removed)), expected, "{after:?}");
+
+        exposed.known.clear();
+        assert_eq!(exposed.snapshot(0).idle_services(), [], "a silent runtime may still run {before:?}");
+    }
+}

@@ -1,5 +1,6 @@
 //! The state that all requests share, and the queries that they send to other hosts.
 
+pub(crate) mod idle_services;
 pub(crate) mod remote;
 pub(crate) mod topology_cache;
 

@@ -234,9 +234,9 @@ pub(super) async fn gc(State(app): State<App>, uri: Uri) -> ApiResult {
 }
 
 pub(super) async fn exposed(State(app): State<App>) -> ApiResult {
-    app.call(|_| Ok(app.exposer()?.list(COMMAND_TIMEOUT)?))
+    app.call(|_| Ok(app.exposer()?.list(COMMAND_TIMEOUT, &|hosts| app.idle_services(hosts))?))
 }
 
 pub(super) async fn expose(State(app): State<App>, body: Payload) -> ApiResult {
-    app.call(|_| app.exposer()?.change(payload(body)?, COMMAND_TIMEOUT))
+    app.call(|_| app.exposer()?.change(payload(body)?, COMMAND_TIMEOUT, &|hosts| app.idle_services(hosts)))
 }

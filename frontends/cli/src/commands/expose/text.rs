@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use expose::view::{ExposeReport, ExposeRequest, ExposeState, ExposedService};
 use model::PortProtocol;
+use model::mdns::SUFFIX;
 use model::web::Scheme;
 
 use crate::error::Error;
@@ -15,6 +16,9 @@ pub(super) fn print_list(report: &ExposeReport) -> Result<(), Error> {
     rows.extend(report.absent.iter().map(|key| format!("-\t{key}\t-\tno container")));
     print_rows(&rows)?;
 
+    for service in chosen(report).filter(|service| service.held_name.is_some()) {
+        print_taken_name(service)?;
+    }
     if report.all {
         output::line("New services are exposed automatically.")?;
     } else if rows.is_empty() {
@@ -48,9 +52,11 @@ pub(super) fn print_exposed(report: &ExposeReport, request: &ExposeRequest) -> R
     output::line("")?;
 
     for service in chosen(report) {
-        if let Some((taken, name)) = service.taken_name.as_ref().zip(service.name.as_ref()) {
-            let by = service.taken_by.as_ref().map(|other| format!(" by {other}")).unwrap_or_default();
-            output::line(&format!("{taken} was taken{by}, so {} gets {name}.", owner(service)))?;
+        print_taken_name(service)?;
+        // A user who has freed the name may just repeat the first command, which never changes a name.
+        let is_repeated = !service.is_new && !request.all && service.held_name.is_none();
+        if let Some(command) = rename_command(service).filter(|_| is_repeated) {
+            output::line(&format!("Once that name is free, you can get it with `{command}`."))?;
         }
     }
     for service in report.services.iter().filter(|service| service.state == ExposeState::Skipped) {
@@ -79,6 +85,25 @@ pub(super) fn print_exposed(report: &ExposeReport, request: &ExposeRequest) -> R
     }
     print_warnings(report);
     Ok(())
+}
+
+/// Prints why a service lacks the name that it asked for, and how to move that name here if it is only held.
+fn print_taken_name(service: &ExposedService) -> Result<(), Error> {
+    let Some((taken, name)) = service.taken_name.as_ref().zip(service.name.as_ref()) else { return Ok(()) };
+    let Some((held, rename)) = service.held_name.as_ref().zip(rename_command(service)) else {
+        let by = service.taken_by.as_ref().map(|other| format!(" by {other}")).unwrap_or_default();
+        return output::line(&format!("{taken} was taken{by}, so {} gets {name}.", owner(service)));
+    };
+
+    output::line(&format!("{}, so {} gets {name}.", held.problem(), service.container))?;
+    output::line(&format!("  On {}, run `sudo {}` to free the name.", held.host, held.undo_command))?;
+    output::line(&format!("  Then run `{rename}` on this host."))
+}
+
+/// Returns the command with which a container asks again for the name that was taken.
+fn rename_command(service: &ExposedService) -> Option<String> {
+    let name = service.taken_name.as_ref()?.strip_suffix(SUFFIX)?;
+    service.runtime.is_some().then(|| format!("sudo trunkline expose {} --name {name}", service.container))
 }
 
 fn print_advice(request: &ExposeRequest) -> Result<(), Error> {

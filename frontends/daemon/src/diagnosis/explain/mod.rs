@@ -193,7 +193,8 @@ impl Observer for Cluster<'_> {
     }
 
     fn exposed(&self) -> Option<ExposeReport> {
-        self.app.exposer.as_ref()?.list(SHORT_TIMEOUT).ok()
+        // No diagnosis uses the names that other hosts hold, so do not wait for those hosts.
+        self.app.exposer.as_ref()?.list(SHORT_TIMEOUT, &|_| Default::default()).ok()
     }
 
     fn exposed_rules(&self) -> Option<ExposedRules> {
@@ -202,7 +203,8 @@ impl Observer for Cluster<'_> {
 
     fn try_expose(&self, request: ExposeRequest) -> Result<ExposeReport, String> {
         let exposer = self.app.exposer().map_err(|error| error.message)?;
-        exposer.change(ExposeRequest { dry_run: true, ..request }, SHORT_TIMEOUT).map_err(|error| error.message)
+        let request = ExposeRequest { dry_run: true, ..request };
+        exposer.change(request, SHORT_TIMEOUT, &|_| Default::default()).map_err(|error| error.message)
     }
 
     fn installation(&self) -> Installation {

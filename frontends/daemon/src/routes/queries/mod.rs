@@ -19,6 +19,7 @@ const HANDLERS: &[Handler] = &[
     Handler::of::<probe::underlay::Request>(),
     Handler::of::<engine::HostRequest>(),
     Handler::of::<crate::diagnosis::stats::StatsQuery>(),
+    Handler::of::<crate::app::idle_services::IdleServicesQuery>(),
 ];
 
 /// Takes a query as JSON, and returns its response as JSON.

@@ -1,5 +1,6 @@
 //! Serves `trunkline expose`. Requests change the stored choices, and `sync` then makes the endpoints match.
 
+mod held_names;
 mod listeners;
 mod report;
 mod request;
@@ -20,6 +21,7 @@ use expose::{Choices, Container, HostSnapshot};
 use model::{Endpoint, EndpointId, Runtime};
 use parking_lot::Mutex;
 
+use self::held_names::AskHosts;
 use self::listeners::Listeners;
 use crate::runtimes::docker::describe;
 use crate::runtimes::docker::inventory::Inventory;
@@ -160,13 +162,15 @@ pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> Result<(Arc<Exposer
 impl Exposer {
     /// Describes all containers. Asks the runtimes only if the background thread does not follow them, and then waits
     /// up to `timeout` for each response.
-    pub(crate) fn list(&self, timeout: Duration) -> Result<ExposeReport, engine::Error> {
+    pub(crate) fn list(&self, timeout: Duration, ask: AskHosts<'_>) -> Result<ExposeReport, engine::Error> {
         let is_complete = |listing: &Listing| {
             self.inventories(timeout).iter().all(|it| listing.known.contains(&it.runtime) || !it.is_running())
         };
         let listing = self.followed_listing().filter(is_complete).unwrap_or_else(|| self.read_runtimes(timeout));
         let snapshot = self.snapshot(self.engine.exposed().choices()?, &listing);
-        Ok(self.report(&snapshot, &listing, |_| true))
+        let mut report = self.report(&snapshot, &listing, |_| true);
+        self.add_held_names(&mut report, &snapshot.choices, ask);
+        Ok(report)
     }
 
     /// Describes all containers if the background thread follows them.

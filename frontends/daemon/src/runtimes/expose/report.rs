@@ -224,6 +224,7 @@ fn row(target: &Target, state: ExposeState) -> ExposedService {
         name,
         taken_name: None,
         taken_by: None,
+        held_name: None,
         port: target.options.web_port,
         forwards: target.exposed.forwards.clone(),
         is_new: false,

@@ -1,14 +1,16 @@
 //! Handles the requests that change which services are exposed.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use expose::view::{ExposeReport, ExposeRequest};
-use expose::{Choices, Decision, HostSnapshot};
+use expose::{Choices, Decision, HostSnapshot, Lan};
 use model::mdns::SUFFIX;
 use model::{ErrorCode, PortProtocol};
 
+use super::held_names::AskHosts;
 use super::listeners::Listeners;
 use super::taken_names::TakenName;
 use super::{Exposer, Listing, SHORT_TIMEOUT, report};
@@ -16,7 +18,12 @@ use crate::http::response::ApiError;
 
 impl Exposer {
     /// Applies `request`, and describes the services that it concerns. The runtimes get `timeout` for each response.
-    pub(crate) fn change(&self, mut request: ExposeRequest, timeout: Duration) -> Result<ExposeReport, ApiError> {
+    pub(crate) fn change(
+        &self,
+        mut request: ExposeRequest,
+        timeout: Duration,
+        ask: AskHosts<'_>,
+    ) -> Result<ExposeReport, ApiError> {
         let exposed = self.engine.exposed();
         let is_reset = request.all && request.undo;
         let listing = self.read_runtimes(if is_reset { SHORT_TIMEOUT } else { timeout });
@@ -52,9 +59,7 @@ impl Exposer {
 
         for TakenName { service, name, owner } in self.taken_names(&after, &concerned) {
             if request.url.name.is_some() {
-                let owner = exposed.describe_neighbor(&after.lan, owner);
-                let message = format!("{name}{SUFFIX} is already in use by {owner}; hint: choose another name");
-                return Err(ApiError::invalid(message).with_code(ErrorCode::InvalidArgument));
+                return Err(self.name_in_use(&name, owner, &after.lan, ask));
             }
             after.choices.remember_taken(&service, &name, owner);
         }
@@ -66,11 +71,27 @@ impl Exposer {
             self.wake();
         }
         let mut report = self.report(&after, &listing, |key| concerned.contains(key));
+        self.add_held_names(&mut report, &after.choices, ask);
         if let Some(port) = request.url.port.filter(|port| request.targets.is_empty() && !is_served(*port, &after)) {
             let hint = "check that number, or start its program";
             report.warnings.push(format!("nothing listens on port {port} of the host for the LAN; hint: {hint}"));
         }
         Ok(ExposeReport { undo: undo_arguments(&before, &after), ..report })
+    }
+
+    /// Returns the error for a `--name` that the machine at `owner` has.
+    fn name_in_use(&self, name: &str, owner: IpAddr, lan: &Lan, ask: AskHosts<'_>) -> ApiError {
+        let message = match self.held_names(&[(name, owner)], ask).first() {
+            Some(held) => {
+                let hint = format!("on {}, run `{}` to free it, and then try again", held.host, held.undo_command);
+                format!("{}; hint: {hint}", held.problem())
+            }
+            None => {
+                let owner = self.engine.exposed().describe_neighbor(lan, owner);
+                format!("{name}{SUFFIX} is already in use by {owner}; hint: choose another name")
+            }
+        };
+        ApiError::invalid(message).with_code(ErrorCode::InvalidArgument)
     }
 
     /// Detaches the addresses of stopped services from a `network` that is to be removed, if it has no other endpoints.
