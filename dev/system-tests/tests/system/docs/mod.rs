@@ -19,6 +19,7 @@ mod popular;
 mod real_programs;
 mod recipes;
 mod runner;
+mod second_server;
 mod shell;
 mod tailnet;
 
@@ -155,24 +156,12 @@ fn fixed_address_in_the_readme_works_on_the_network_from_setup() {
 }
 
 #[test]
-fn two_hosts_page_works() {
-    let lan = Lan::new().unwrap();
-    let host1 = Node::with_package(&lan.host1);
-    let host2 = Node::with_package(&lan.host2);
-    for node in [&host1, &host2] {
-        node.start_docker();
-    }
-    run_page("docs/getting-started/two-hosts.md", &[&host1, &host2]);
-    until!(host1.ok("trunkline network ls --quiet").is_empty());
-}
-
-#[test]
 fn every_page_and_example_has_a_test() {
     let platforms = ["platforms/kubernetes/mod.rs", "platforms/nomad/mod.rs", "platforms/nomad/cluster.rs"];
     let modules = [
         ["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "docs/policy.rs", "docs/recipes.rs", "vm/examples.rs"]
             .as_slice(),
-        &["vm/route_export.rs"],
+        &["docs/second_server.rs", "vm/route_export.rs"],
         &platforms,
     ]
     .concat();
