@@ -110,10 +110,8 @@ fn assert_tested(statements: &[&str]) {
 
 #[test]
 fn each_statement_about_outages_names_existing_tests() {
-    for file in ["docs/operations/outages.md", "docs/reference/outages.md"] {
-        let page = fs::read_to_string(repository().join(file)).unwrap();
-        assert_tested(&Vec::from_iter(page.split("\n- ").skip(1)));
-    }
+    let page = fs::read_to_string(repository().join("docs/operations/outages.md")).unwrap();
+    assert_tested(&Vec::from_iter(page.split("\n- ").skip(1)));
 }
 
 #[test]

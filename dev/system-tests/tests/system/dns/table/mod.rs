@@ -9,7 +9,7 @@ use site::{Answer, CHOSEN, HOSTS, HostKind, Site};
 use crate::fixtures::testbed::{Driver, Runtime, Settings};
 
 const TABLE: &str = include_str!("table.txt");
-const REFERENCE: &str = include_str!("../../../../../../docs/reference/dns.md");
+const REFERENCE: &str = include_str!("../../../../../../docs/guides/dns.md");
 
 /// The name and the server of each choice for `--dns`.
 const FLAGS: [(&str, Option<&str>); 3] = [("none", None), ("chosen", Some(CHOSEN)), ("host's", Some(HOSTS))];
