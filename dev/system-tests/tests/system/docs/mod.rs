@@ -87,9 +87,9 @@ fn readme_works_without_restarting_docker() {
     host.machine.start_sample_projects().unwrap();
     let docker_pid = || host.ok("systemctl show docker -P MainPID");
     let before = docker_pid();
-    // The page starts on a host that has the package, and then installs it again.
-    host.install_package();
     run_page("README.md", &[&host, &host2, &laptop]);
+    // Installing the package again must not disturb what the page has built.
+    host.ok("cargo xtask install");
     assert_eq!(docker_pid(), before);
     until!(laptop.shell("curl -m 5 http://jellyfin.local/health").stdout == "Healthy\n");
     until!(laptop.shell("curl -m 5 http://web.local").stdout == "Hello from the LAN\n");

@@ -41,7 +41,7 @@ enum Support {
 }
 
 struct Feature {
-    /// The first column of the guide's table.
+    /// The name in the guide's table or list.
     name: &'static str,
     scenario: fn(&Scene<'_>) -> Outcome,
     /// The network options whose effect the scenario checks.
@@ -215,7 +215,8 @@ fn rootless_supports_documented_features() {
     run(Rootless);
 }
 
-/// A cell starts with `Yes`, `Rejected` or `No`, and can continue with a remark after a comma.
+/// A cell starts with `Yes`, `Rejected` or `No`, and can continue with a remark after a comma. A feature that has no
+/// row must work under every runtime, and be in the list below the table.
 #[test]
 fn guide_table_matches_matrix() {
     let table = guide::table("Feature");
@@ -225,9 +226,23 @@ fn guide_table_matches_matrix() {
         Rejected(_) => "Rejected",
         Impossible(_) => "No",
     };
-    let expected = FEATURES.iter().map(|f| (f.name, RUNTIMES.map(|runtime| verdict(f.support(runtime))).to_vec()));
+    let mut expected_rows = Vec::new();
+    let mut expected_names = Vec::new();
+    for feature in FEATURES {
+        if feature.exceptions.is_empty() && !table.iter().any(|row| row[0] == feature.name) {
+            expected_names.push(feature.name.to_lowercase());
+        } else {
+            expected_rows.push((feature.name, RUNTIMES.map(|runtime| verdict(feature.support(runtime))).to_vec()));
+        }
+    }
     let documented = table[1..]
         .iter()
         .map(|row| (row[0].as_str(), row[1..].iter().map(|cell| cell.split(',').next().unwrap()).collect::<Vec<_>>()));
-    assert_eq!(documented.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+    assert_eq!(documented.collect::<Vec<_>>(), expected_rows);
+
+    let listed = guide::listed_names("### Features that work under every runtime");
+    let mut names: Vec<String> = listed.iter().map(|name| name.to_lowercase()).collect();
+    names.sort();
+    expected_names.sort();
+    assert_eq!(names, expected_names);
 }
