@@ -184,7 +184,7 @@ impl Runtimes<'_> {
     ///
     /// # Errors
     ///
-    /// Fails if the named network is missing or does not match the request. See also [`Self::create_network`].
+    /// Fails if the named network is missing or does not match the request. See also [`crate::Engine::create_network`].
     pub fn bind_network(self, request: &RuntimeNetwork) -> Result<NetworkCreated, Error> {
         create_network::bind_network(self.cx, self.managers, request)
     }

@@ -147,7 +147,7 @@ fn from_host<'a>(cx: &'a RequestContext<'a>, path: &mut Path<'a>) -> Tested {
     let (summary, fix) = if let Some(isolation) = isolation {
         let summary = format!("{}, and a request from the LAN cannot be simulated", isolation.summary);
         tested = Tested::default();
-        (summary, "Try it on another device, to which that does not apply".to_owned())
+        (summary, "Try it on another device, because only the container's own host is isolated".to_owned())
     } else if is_here && tested.verified {
         let summary = format!("{host} itself reaches {}, but a firewall may treat other devices differently", path.to);
         (summary, format!("If it fails on another device, check the firewall of {host}"))

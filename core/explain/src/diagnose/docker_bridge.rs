@@ -36,14 +36,16 @@ pub(super) fn kept_apart(leg: &Leg<'_>) -> Option<Step> {
         .note(format!("{}: {}", block.location, block.rule));
 
     let server = containers::locate(cx, &host.host, target.ip()).unwrap_or_default();
+    // The container may listen on another port than the one that it publishes.
+    let port = if target.port() == asked.port() { String::new() } else { format!(" with port {}", target.port()) };
     let fix = if server.site == leg.from.site {
         format!("The port is its own, so use localhost:{} instead", target.port())
     } else if let Some(shared) = Shared::find(cx, leg.from, &server) {
         shared.advice(target.port())
     } else if let Some(endpoint) = server.endpoint() {
-        format!("Connect {} to network {}, and use the name {}", leg.from.name, endpoint.network, server.name)
+        format!("Connect {} to network {}, and use the name {}{port}", leg.from.name, endpoint.network, server.name)
     } else {
-        "Connect both containers to one network, and use the name".to_owned()
+        format!("Connect both containers to one network, and use the name{port}")
     };
     Some(step.with_fix(fix))
 }

@@ -88,10 +88,10 @@ fn for_floating_ip(cx: &RequestContext<'_>, network: &NetworkView, endpoint: &En
 /// Returns the fix for a `child` that one of the runtime's own drivers has created.
 fn for_other_driver(leg: &Leg<'_>, child: Interface<'_>) -> String {
     let cx = leg.cx;
-    if child.link.kind == "ipvlan" {
-        return lan::NO_ACCESS_WITH_IPVLAN.into();
-    }
     let general = "Use a network with Trunkline's macvlan driver in bridge mode, and with host_access=true";
+    if child.link.kind == "ipvlan" {
+        return general.into();
+    }
     let end = [leg.from, leg.to].into_iter().find(|end| end.site.as_ref() == Some(child.site));
     let Some(found) = end.and_then(|end| containers::details(cx, end)) else { return general.into() };
     let addressed = found.container.network_addresses.iter().find(|(_, address)| child.has(*address));
@@ -104,8 +104,11 @@ fn for_other_driver(leg: &Leg<'_>, child: Interface<'_>) -> String {
              host_access=true` in place of `-d macvlan`"
         );
     }
-    let command =
-        format!("trunkline network migrate {network} && trunkline network update {network} -o host_access=true");
+    let mut command = format!("trunkline network migrate {network}");
+    // If that name is taken, the migrated network may get another, and an update would change the wrong one.
+    if cx.inventory.networks.iter().all(|other| other.name != *network) {
+        command = format!("{command} && trunkline network update {network} -o host_access=true");
+    }
     let run = cx.run_in(&Site::host(&found.host), "", &command);
     format!("Move network {network} to Trunkline's driver, which has host access. {run}")
 }
