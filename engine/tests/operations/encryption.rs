@@ -49,7 +49,7 @@ fn tunnel_returns_with_its_key_if_the_key_file_cannot_be_written() {
     let host = &cluster.hosts[0];
     let key = device(host).private_key;
     host.detach("n", "c0").unwrap();
-    std::fs::create_dir(host.run_dir.path().join("wireguard.new")).unwrap();
+    std::fs::create_dir(host.run_dir.path().join(".wireguard.key.new")).unwrap();
 
     host.attach("n", "c0").unwrap();
     assert_eq!(device(host).private_key, key);
