@@ -21,7 +21,7 @@ use crate::http::response::ApiError;
 
 /// Time after the arrival of a query at which the report stops waiting for the runtimes. It leaves a margin within the
 /// calling host's timeout, so that a host whose Docker hangs does not look unreachable.
-const RUNTIMES_WAIT: Duration = Duration::from_millis(1500);
+const RUNTIMES_WAIT: Duration = Duration::from_secs(1);
 
 /// Requests a host's report. The response is `None` if the report is one of those in `known`.
 #[derive(Debug, Default, Serialize, Deserialize)]
