@@ -14,8 +14,9 @@ use testkit::{Host, TestDaemon, until};
 
 /// Sends a plugin request and returns the HTTP status and body.
 fn call(plugins: &Path, plugin: &str, method: &str, body: &Value) -> (u16, String) {
-    let mut stream = UnixStream::connect(plugins.join(format!("{plugin}.sock"))).unwrap();
+    // Encoding a large body can take longer than the server waits for the request's head.
     let body = if body.is_null() { String::new() } else { body.to_string() };
+    let mut stream = UnixStream::connect(plugins.join(format!("{plugin}.sock"))).unwrap();
     // Omit `Content-Type`, as Docker does.
     let head = "Host: plugin.moby.localhost\r\nAccept: application/vnd.docker.plugins.v1.2+json\r\nConnection: close";
     write!(stream, "POST /{method} HTTP/1.1\r\n{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
