@@ -18,12 +18,12 @@ pub(super) struct Tcpdump {
 
 impl Tcpdump {
     /// Starts tcpdump on `host`, in the namespace at `path` if given, and waits until it is listening. It exits after
-    /// 20 seconds so that a failure cannot hang the demo.
+    /// two minutes so that a failure cannot hang the demo.
     pub(super) fn start(host: &Host, path: Option<&str>, arguments: &str) -> Result<Self, Error> {
         let inside = path.map(|path| format!("nsenter --net={path} ")).unwrap_or_default();
         let line = format!("{inside}tcpdump --immediate-mode -l {arguments}");
         print_line(format_args!("{}$ {line} &", host.name()));
-        let mut command = host.command("sh", ["-c", &format!("exec timeout 20 {line}")]);
+        let mut command = host.command("sh", ["-c", &format!("exec timeout 120 {line}")]);
         command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = host.spawn(command)?;
