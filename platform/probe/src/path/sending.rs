@@ -26,6 +26,8 @@ const ACK_WAIT: Duration = Duration::from_millis(1000);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 /// How long each packet of a sample waits. TCP would hide a loss by retransmitting after a second (RFC 6298).
 const SAMPLE_WAIT: Duration = Duration::from_millis(900);
+/// The time that a request for a neighbor's address gets to pass the watched interfaces.
+const SOLICITATION_WAIT: Duration = Duration::from_millis(50);
 /// The size of an echo request's IP packet, in bytes.
 const ECHO_BYTES: u32 = 68;
 /// A query for the root zone's name servers. A DNS server would ignore an empty datagram.
@@ -81,7 +83,15 @@ fn attempt(flow: &Flow, limit: Duration, mode: Mode) -> io::Result<Outcome> {
         sockopt::set_tcp_quickack(&socket, false)?;
     }
 
-    Ok(match exchange(&socket, flow, limit, mode) {
+    let result = exchange(&socket, flow, limit, mode);
+    // The probe may have failed with a neighbor lookup whose last request preceded the watch. Another packet starts a
+    // new lookup, which shows what happens to its requests, even if a qdisc drops them before any tap.
+    if mode == Mode::Full && result == Err(Errno::HOSTUNREACH) {
+        drop(socket);
+        attempt(flow, SOLICITATION_WAIT, Mode::SinglePacket)?;
+    }
+
+    Ok(match result {
         Ok(outcome) => outcome,
         Err(Errno::CONNREFUSED) => Outcome::Refused,
         Err(Errno::ADDRINUSE) => Outcome::PortInUse,

@@ -39,7 +39,8 @@ fn filter_answers_from_the_first_lookup_under_a_policy_that_selects_by_label() {
         {
             let policy = format!(
                 "{{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {{name: {role}}}, spec: {{\
-                 containerSelector: {{matchLabels: {{role: {role}}}}}, policyTypes: [Egress], egress: [{{to: [{peers}]}}]}}}}"
+                 containerSelector: {{matchLabels: {{role: {role}}}}}, policyTypes: [Egress], \
+                 egress: [{{to: [{peers}]}}]}}}}"
             );
             std::fs::write(&file, policy).unwrap();
             fixture.daemon.ok(["policy", "apply", "-f", file.path().to_str().unwrap()]).unwrap();

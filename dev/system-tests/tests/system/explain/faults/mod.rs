@@ -10,6 +10,7 @@ mod overlay;
 mod policy;
 mod runtimes;
 
+use super::lab::Lab;
 use super::table::run;
 use crate::fixtures::testbed::Runtime;
 
@@ -26,6 +27,19 @@ fn address_and_route_faults_are_named() {
 #[test]
 fn container_firewall_and_service_faults_are_named() {
     run(Runtime::Run, &["ov1", "ov2"], &[container::FIREWALLS, container::SERVICES]);
+}
+
+/// The kernel sends three requests for a neighbor, a second apart, and gives up a second after the last one.
+#[test]
+fn qdisc_is_named_at_every_point_of_a_neighbor_lookup() {
+    Lab::run(Runtime::Run, &["lan1"], |lab| {
+        lab.sh("lan1", "tc qdisc add dev eth0 root pfifo limit 0");
+        for delay in ["0", "0.5", "1", "1.5", "2", "2.5"] {
+            lab.sh("lan1", &format!("ip neigh flush all; bash -c 'echo >/dev/udp/192.168.1.1/9'; sleep {delay}"));
+            let report = lab.explain("h1", "lan1 192.168.1.1:80");
+            assert_eq!(report["cause"], "traffic_control_drop", "after {delay} s: {report}");
+        }
+    });
 }
 
 #[test]
