@@ -367,7 +367,9 @@ mod tests {
         host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6::new(lease));
         until("the lease is renewed", || {
             host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
-            server.lock().unwrap().received == [MessageType::Renew]
+            // The engine's own thread may have sent the request, and not yet have recorded the reply.
+            let is_recorded = !host.engine.managers.dhcp.lease6(&endpoint.id).unwrap().is_due(system::now());
+            is_recorded && server.lock().unwrap().received == [MessageType::Renew]
         });
 
         // A new prefix on the parent may come from another router.
