@@ -7,8 +7,11 @@ use crate::fixtures::encrypted::Encrypted;
 use crate::fixtures::host;
 
 /// Lowers the MTU of a host, and waits until the first host knows about it.
-fn lower_mtu(cluster: &Cluster<'_>, host: usize, mtu: &str) {
-    cluster.daemons[host].host().run("ip", ["link", "set", "eth0", "mtu", mtu]).unwrap();
+fn lower_mtu(underlay: &Underlay, cluster: &Cluster<'_>, host: usize, mtu: &str) {
+    // On connections that are already open, the store would otherwise send frames that the host no longer accepts.
+    for machine in [&underlay.store, &underlay.hosts[host]] {
+        machine.run("ip", ["link", "set", "eth0", "mtu", mtu]).unwrap();
+    }
     until!(cluster.ok(0, "network inspect net").contains(&format!("underlay MTU of {mtu}")));
 }
 
@@ -25,7 +28,7 @@ fn small_host_suggests_a_value_that_it_accepts() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let net = Encrypted::start(&underlay, &etcd);
-    lower_mtu(&net, 0, "1400");
+    lower_mtu(&underlay, &net, 0, "1400");
 
     let fix = fix(&net);
     assert!(fix.contains("-o mtu=1254 net"), "{fix}");
@@ -37,7 +40,7 @@ fn small_host_that_is_not_on_the_path_is_not_blamed() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
-    lower_mtu(&cluster, 2, "1450");
+    lower_mtu(&underlay, &cluster, 2, "1450");
     underlay.switch.set_port_mtu(&underlay.ports[1], 1300).unwrap();
 
     let fix = fix(&cluster);
