@@ -58,6 +58,7 @@ fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber, describe
         due.sort_by_key(|(endpoint, _)| results.get(*endpoint).map(|(_, ended)| *ended));
 
         let mut pause = if due.is_empty() { IDLE_INTERVAL } else { RETRY_INTERVAL };
+        let mut unanswered = pending.clone();
         if client.socket.exists() {
             for (endpoint, result) in inspect_all(engine, client, &due[..due.len().min(MAX_REQUESTS)]) {
                 // Other endpoints may be next, and one whose request has timed out has already waited.
@@ -67,13 +68,14 @@ fn watch(engine: &Engine, client: &Client, mut events: EventSubscriber, describe
                 results.insert(endpoint.clone(), (result, Instant::now()));
                 let _ = described.try_send(());
             }
-            let failed =
-                results.iter().filter(|(_, (result, _))| result.is_err_and(|kind| kind != ErrorKind::WouldBlock));
-            engine.runtimes().set_unanswered_containers(&failed.map(|(endpoint, _)| endpoint.clone()).collect());
-        } else {
-            engine.runtimes().set_unanswered_containers(&pending.keys().cloned().collect());
-            read_capabilities(engine, &pending, &mut inspected);
+            // A socket that has been stopped leaves its file behind.
+            let has_failed = |(result, _): &(Result<(), ErrorKind>, Instant)| {
+                result.is_err_and(|kind| kind != ErrorKind::WouldBlock)
+            };
+            unanswered.retain(|endpoint, _| results.get(endpoint).is_some_and(has_failed));
         }
+        engine.runtimes().set_unanswered_containers(&unanswered.keys().cloned().collect());
+        read_capabilities(engine, &unanswered, &mut inspected);
 
         match events.next(pause) {
             RecvResult::Closed => return,
