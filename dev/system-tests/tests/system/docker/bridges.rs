@@ -83,6 +83,8 @@ fn assert_tunnel_is_not_bypassed(lan: &DualStackLan, server: &Server, address: &
     server.run(lan, "ip route add 128.0.0.0/1 dev tun0");
     assert_routes("dev tun0");
 
+    // The router's next advertisement would bring the default route back.
+    server.run(lan, "sysctl -w net.ipv6.conf.eth0.accept_ra_defrtr=0");
     server.run(lan, "ip -6 route flush exact ::/0");
     let found = route("2001:db8::1 ipproto tcp sport 40000 dport 443");
     assert!(found.contains("unreachable"), "{found}");
