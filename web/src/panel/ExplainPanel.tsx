@@ -1,7 +1,7 @@
 /** The form that runs `explain`. */
 
 import { ArrowUpDown, Lock, Route } from "lucide-react";
-import { type SubmitEvent, useEffect, useMemo, useRef, useState } from "react";
+import { type SubmitEvent, useLayoutEffect, useMemo, useRef, useState } from "react";
 import { type Cluster, explainName } from "../model/cluster.ts";
 import { hostAndPort, isUrl, joinPort, splitPort } from "../model/destination.ts";
 import { search } from "../model/search.ts";
@@ -54,7 +54,8 @@ function ExplainForm({ cluster, question }: Props) {
   const [source, destination, port] = [fields.source.trim(), fields.destination.trim(), fields.port.trim()];
   const { running } = useCurrentExplain();
   const form = useRef<HTMLFormElement>(null);
-  useEffect(() => {
+  // An ordinary effect runs after the form is shown, and could erase what was typed in between.
+  useLayoutEffect(() => {
     const { from, to } = question;
     setFields(fieldsOf(question));
     setProblem(undefined);
