@@ -291,7 +291,7 @@ pub(super) fn find_twin(cx: &Context, definition: &Definition, conflict: Error) 
 
     let Some(rival) = candidates.iter().find(|network| has_subnet(network)) else { return Err(conflict) };
     match definition.check_join(cx, rival) {
-        Err(Error::NetworkMismatch { network, difference }) => {
+        Err(Error::NetworkMismatch { network, difference, .. }) => {
             let message = format!(
                 "network {network} already uses this subnet, and has different settings: {difference}; hint: match the \
                  existing settings to join it, add -o network={network} to use it as it is, or choose another subnet"

@@ -183,13 +183,16 @@ pub enum Error {
     #[error(
         "network {network} already exists with different settings: {difference}; hint: to use it as it is, recreate \
          the Docker or Podman network with -o network={network}; otherwise, match the existing settings, choose \
-         another name, or change the network with `trunkline network update` or `trunkline network rm {network}`"
+         another name, {}or remove the network with `trunkline network rm {network}`",
+        if *is_updatable { "change the setting with `trunkline network update`, " } else { "" }
     )]
     NetworkMismatch {
         /// The network name.
         network: String,
         /// A description of the first setting that differs.
         difference: String,
+        /// Whether an update can change that setting.
+        is_updatable: bool,
     },
 }
 

@@ -170,6 +170,8 @@ fn conflicting_definition_is_rejected_with_difference() {
         cluster.await_network("app");
         let error = conflicting.run(second, "app").unwrap_err();
         assert!(error.to_string().contains(difference), "{error}");
+        // An update cannot change a subnet or the driver.
+        assert_eq!(error.to_string().contains("network update"), difference.starts_with("option "), "{error}");
         if conflicting.spec.driver == "overlay" {
             start_container(second).unwrap_err();
         }

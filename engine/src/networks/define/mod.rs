@@ -108,7 +108,9 @@ fn remove_for_replacement(
     match remove::remove_network(cx, managers, network.id.as_str()) {
         Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
         Err(Error::Conflict(..)) if !is_idle(cx, network) => Ok(()),
-        Err(Error::Conflict(..)) => Err(mismatch(network, compare::fixed_difference(cx, network, resolved))),
+        Err(Error::Conflict(..)) => {
+            Err(fixed_mismatch(network, compare::fixed_difference(cx, network, resolved).unwrap_or_default()))
+        }
         Err(error) => Err(error),
     }
 }
@@ -124,16 +126,18 @@ pub(crate) fn plan_definition(cx: &Context, spec: &NetworkSpec) -> Result<Action
 pub(crate) fn check_joinable(cx: &Context, network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     let (spec, resolved) = resolve(cx, spec)?;
     let definition = Definition::new(&resolved.subnets, &BTreeMap::new(), &spec.options);
-    let difference = compare::fixed_difference(cx, network, &resolved);
-    if let Some(difference) = difference.or_else(|| compare::missing_protection(network, &resolved)) {
-        return Err(mismatch(network, Some(difference)));
+    if let Some(difference) = compare::fixed_difference(cx, network, &resolved) {
+        return Err(fixed_mismatch(network, difference));
+    }
+    if let Some(difference) = compare::missing_protection(network, &resolved) {
+        return Err(updatable_mismatch(network, difference));
     }
 
     // After an update, definitions are expected to differ.
     if network.history.generation == 0
         && let Some(difference) = compare::updatable_difference(network, &definition)
     {
-        return Err(mismatch(network, Some(difference)));
+        return Err(updatable_mismatch(network, difference));
     }
     Ok(())
 }
@@ -182,7 +186,7 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
         } else if is_owned && is_cni && has_other_subnets {
             Ok(Action::Create(NetworkSpec { name: sibling_name(resolved), ..spec.clone() }))
         } else {
-            Err(mismatch(&network, Some(difference)))
+            Err(fixed_mismatch(&network, difference))
         };
     }
 
@@ -214,7 +218,7 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
     match compare::updatable_difference(&network, &definition) {
         None => Ok(Action::Use(network)),
         Some(_) if network.history.generation > 0 => Ok(Action::UseOutdated(network)),
-        difference => Err(mismatch(&network, difference)),
+        Some(difference) => Err(updatable_mismatch(&network, difference)),
     }
 }
 
@@ -245,13 +249,17 @@ fn sibling_name(resolved: &Resolved) -> String {
     format!("{:.width$}-{digest:.8}", resolved.name.as_str(), width = Name::MAX - 9)
 }
 
-fn mismatch(network: &Network, difference: Option<String>) -> Error {
-    Error::NetworkMismatch { network: network.name.to_string(), difference: difference.unwrap_or_default() }
+fn fixed_mismatch(network: &Network, difference: String) -> Error {
+    Error::NetworkMismatch { network: network.name.to_string(), difference, is_updatable: false }
+}
+
+fn updatable_mismatch(network: &Network, difference: String) -> Error {
+    Error::NetworkMismatch { network: network.name.to_string(), difference, is_updatable: true }
 }
 
 fn outdated(network: Network, resolved: &Resolved, reason: &str) -> Result<(Network, Vec<String>), Error> {
     if let Some(difference) = compare::missing_protection(&network, resolved) {
-        return Err(mismatch(&network, Some(difference)));
+        return Err(updatable_mismatch(&network, difference));
     }
 
     let warning =
