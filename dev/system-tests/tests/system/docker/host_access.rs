@@ -225,9 +225,15 @@ fn routing_rule_that_breaks_host_access_is_named() {
 
     // A neighbor entry that host access needs is corrected, and not deleted.
     let link = host.links().unwrap().into_iter().find(|link| link.starts_with("tl-")).unwrap();
-    sh(&host, &format!("ip neigh replace 192.168.1.20 lladdr 02:00:00:00:00:99 dev {link} nud permanent"));
-    let explained = node.daemon.cli(["explain", "host", "192.168.1.20", "--format", "json"]).unwrap();
-    advice::run(&node.daemon, &explained.stdout, "ip neigh replace");
+    let mut explained = String::new();
+    // The periodic audit can repair the entry while `explain` is still sending its probes.
+    until("explain finds the wrong entry", || {
+        sh(&host, &format!("ip neigh replace 192.168.1.20 lladdr 02:00:00:00:00:99 dev {link} nud permanent"));
+        let output = node.daemon.cli(["explain", "host", "192.168.1.20", "--format", "json"]).unwrap();
+        explained.clone_from(&output.stdout);
+        !output.success()
+    });
+    advice::run(&node.daemon, &explained, "ip neigh replace");
     sh(&host, "ping -c1 -W5 192.168.1.20");
 }
 
