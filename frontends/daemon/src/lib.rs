@@ -38,6 +38,8 @@ pub use routes::router;
 pub use runtimes::docker::client::Client as DockerClient;
 pub use runtimes::docker::configuration::configured_mac;
 pub use runtimes::docker::objects::{ContainerSummary, HostConfig, NetworkSummary};
+pub use runtimes::docker::socket::Permit as DockerPermit;
+pub use runtimes::docker::status::ContainerStatus;
 pub use runtimes::relay::{RelayFlags, run_relay};
 pub use startup::failure::serve_startup_error;
 pub use startup::run;

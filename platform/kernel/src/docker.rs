@@ -22,8 +22,16 @@ const PROGRAMS: [&str; 2] = [DAEMON, "containerd-shim"];
 /// systemd listens on the socket of a Docker that was stopped on purpose, and starts it for any connection. Running
 /// containers prove nothing, because `live-restore` lets them outlast it.
 pub fn may_be_asked(socket: &Path) -> bool {
+    // This runs before every request, so it searches all processes only if the last one is gone.
+    static LATEST: AtomicU32 = AtomicU32::new(0);
     // By default, dockerd keeps `docker.pid` next to its socket. Ubuntu's snap has it elsewhere.
-    socket.with_extension("pid").exists() || daemons().is_ok_and(|found| !found.is_empty())
+    if socket.with_extension("pid").exists() || is_one_of(LATEST.load(Ordering::Relaxed), &[DAEMON]).unwrap_or(false) {
+        return true;
+    }
+
+    let Some(&pid) = daemons().unwrap_or_default().first() else { return false };
+    LATEST.store(pid, Ordering::Relaxed);
+    true
 }
 
 /// Returns the IDs of this host's `dockerd` processes, of which there is normally one.

@@ -1,10 +1,11 @@
 //! Daemon lifecycle and namespace attachment tests. They use macvlan on veth, so they need no VM.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixListener;
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
-use testkit::{Host, Output, Port, Switch, until};
+use testkit::{Host, Output, Port, Switch, TestDaemon, until};
 
 use crate::fixtures::host::{TestHost, ip, mask_link_state, ping, ping_both};
 
@@ -333,4 +334,27 @@ fn reboot_keeps_networks_and_removes_endpoints() {
     fixture.ok("rm web");
     fixture.remove("mcv");
     assert_eq!(host.links().unwrap(), ["lo", "eth0"]);
+}
+
+/// systemd listens on the socket of a Docker that was stopped on purpose, and starts it for any connection.
+#[test]
+fn no_command_connects_to_a_stopped_docker() {
+    let (_switch, host, _router) = lan();
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("docker.sock");
+    let systemd = UnixListener::bind(&socket).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let daemon = TestDaemon::start_with(&host, &["--docker-socket", socket.to_str().unwrap()]).unwrap();
+    let fixture = TestHost { daemon, host: &host };
+    fixture.create(MCV);
+    fixture.ok("run -d --name app --net mcv -- sleep 1000");
+
+    for command in ["status", "check", "explain app web:80", "expose --all"] {
+        fixture.cli(command);
+        assert_eq!(systemd.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "{command}");
+    }
+
+    std::fs::write(socket.with_extension("pid"), "1").unwrap();
+    fixture.cli("explain app web:80");
+    systemd.accept().expect("a running Docker must be asked");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
-use ::daemon::HostConfig;
+use ::daemon::{ContainerStatus, HostConfig};
 use api::Method;
 use model::PublishedPorts;
 use serde::{Deserialize, Serialize};
@@ -58,9 +58,8 @@ impl Container {
         Ok(flags.concat())
     }
 
-    /// Returns its state, such as `running`, `restarting` or `exited`.
-    pub(crate) fn status(&self) -> &str {
-        self.0["State"]["Status"].as_str().unwrap_or_default()
+    pub(crate) fn status(&self) -> ContainerStatus {
+        ContainerStatus::deserialize(&self.0["State"]["Status"]).unwrap_or_default()
     }
 
     /// Returns the ID of its process, or 0 if it has none.
@@ -70,7 +69,7 @@ impl Container {
 
     /// Returns whether it has a network namespace, as a paused container does too.
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.status(), "running" | "paused")
+        self.status().is_running()
     }
 
     /// Returns whether its configuration lists `network`.
@@ -130,7 +129,8 @@ impl Docker {
             Err(error) if error.kind() == ErrorKind::NotFound && error.raw_os_error().is_none() => return Ok(None),
             found => Container(found?),
         };
-        Ok(if matches!(container.status(), "removing" | "dead") { None } else { Some(container) })
+        let is_gone = matches!(container.status(), ContainerStatus::Removing | ContainerStatus::Dead);
+        Ok(if is_gone { None } else { Some(container) })
     }
 
     /// Connects the container `id` to `network`.

@@ -10,9 +10,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::daemon::{DockerClient, NetworkSummary};
+use ::daemon::{DockerClient, DockerPermit, NetworkSummary};
 use api::Method;
-use model::{ErrorCode, Installation};
+use model::{ErrorCode, Installation, Runtime};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -30,6 +30,7 @@ pub(crate) struct Docker {
     pub(crate) client: Arc<DockerClient>,
     /// The major version, or 0 if it is not a number.
     pub(crate) version: u32,
+    _permit: Option<DockerPermit>,
 }
 
 /// The reason why a socket does not lead to a running Docker.
@@ -60,12 +61,16 @@ struct Component {
 impl Docker {
     /// Connects to the Docker at `socket`, without starting it.
     pub(crate) fn open(socket: &Path) -> Result<Self, Unavailable> {
-        // Without systemd's socket, trying is harmless, and tells a stopped Docker from another program at that path.
-        if !kernel::docker::may_be_asked(socket) && has_socket_unit() {
+        let client = Arc::new(DockerClient::with_timeout(Runtime::Docker, socket.to_owned(), TIMEOUT));
+        let permit = if client.may_ask() {
+            None
+        } else if has_socket_unit() {
             return Err(Unavailable::OnDemand);
-        }
+        } else {
+            // Without systemd's socket, trying is harmless, and tells a stopped Docker from another program there.
+            Some(client.permit())
+        };
 
-        let client = Arc::new(DockerClient::with_timeout(socket.to_owned(), TIMEOUT));
         let version: Version = match client.get("/version") {
             Ok(version) => version,
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
@@ -78,7 +83,7 @@ impl Docker {
             return Err(Unavailable::Podman);
         }
         let major = version.version.split('.').next().and_then(|major| major.parse().ok());
-        Ok(Self { client, version: major.unwrap_or_default() })
+        Ok(Self { client, version: major.unwrap_or_default(), _permit: permit })
     }
 
     pub(crate) fn list_networks(&self) -> Result<Vec<NetworkSummary>, Error> {

@@ -91,8 +91,7 @@ impl App {
         let may_ask = is_requested
             || self.docker.as_ref().is_some_and(|names| names.is_subscribed())
             || self.exposer.as_ref().is_some_and(|exposer| exposer.follows(Runtime::Docker));
-        let docker =
-            managed.config.docker_socket.as_ref().filter(|socket| may_ask && kernel::docker::may_be_asked(socket));
+        let docker = managed.config.docker_socket.as_ref().filter(|_| may_ask);
         survey::list(docker, managed.config.podman_socket.as_ref())
     }
 

@@ -27,6 +27,7 @@ use crate::app::{App, remote};
 use crate::http::extract::Payload;
 use crate::http::response::ApiError;
 use crate::http::{extract, response};
+use crate::runtimes::docker::client::Client;
 use crate::runtimes::expose::SHORT_TIMEOUT;
 
 /// Limits the requests that run at once.
@@ -189,7 +190,7 @@ impl Observer for Cluster<'_> {
 
     fn is_docker_stopped(&self) -> bool {
         let socket = self.app.managed.as_ref().and_then(|managed| managed.config.docker_socket.as_deref());
-        socket.is_some_and(|socket| !kernel::docker::may_be_asked(socket))
+        socket.is_some_and(|socket| !Client::new(model::Runtime::Docker, socket.to_owned()).may_ask())
     }
 
     fn exposed(&self) -> Option<ExposeReport> {

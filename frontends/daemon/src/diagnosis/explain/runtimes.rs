@@ -67,9 +67,6 @@ fn ask(runtime: Runtime, socket: &Path, selector: &Selector) -> Result<Vec<Descr
         let may_have_containers = runtime == Runtime::Podman && process::is_on_path("podman");
         return if may_have_containers { Err(Silence::SocketOff(runtime)) } else { Ok(Vec::new()) };
     }
-    if runtime == Runtime::Docker && !kernel::docker::may_be_asked(socket) {
-        return Err(Silence::SocketOff(runtime));
-    }
 
     match describe::find(runtime, socket, selector) {
         Ok(containers) => Ok(containers),

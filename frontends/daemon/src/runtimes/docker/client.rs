@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use api::Method;
+use model::Runtime;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -16,6 +17,7 @@ use serde_json::Value;
 use crate::runtimes::docker::objects::{
     ContainerDetails, ContainerSummary, Event, ImageDetails, Info, NetworkDetails, NetworkSummary,
 };
+use crate::runtimes::docker::socket::{Permit, Socket};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after a ping Docker counts as booting. It accepts connections, but does not respond, until it has started
@@ -47,10 +49,10 @@ impl PendingRequest {
     }
 }
 
-/// Sends each request on a new connection to Docker's socket.
+/// Sends each request on a new connection to a runtime's socket. It never starts a Docker that is stopped.
 #[derive(Debug)]
 pub struct Client {
-    pub(super) socket: PathBuf,
+    pub(super) socket: Socket,
     /// How long Docker may take to respond.
     timeout: Duration,
     /// Whether the last request timed out, other than one that may have waited for a container's lock.
@@ -62,13 +64,24 @@ pub struct Client {
 }
 
 impl Client {
-    pub(super) fn new(socket: PathBuf) -> Self {
-        Self::with_timeout(socket, READ_TIMEOUT)
+    pub(crate) fn new(runtime: Runtime, socket: PathBuf) -> Self {
+        Self::with_timeout(runtime, socket, READ_TIMEOUT)
     }
 
     /// Creates a client that waits up to `timeout` for each response.
-    pub fn with_timeout(socket: PathBuf, timeout: Duration) -> Self {
+    pub fn with_timeout(runtime: Runtime, socket: PathBuf, timeout: Duration) -> Self {
+        let socket = Socket::new(runtime, socket);
         Self { socket, timeout, stalled: AtomicBool::new(false), is_subscribed: Arc::default(), ping: Mutex::default() }
+    }
+
+    /// Returns whether a request would be sent. Otherwise, it fails with `ConnectionRefused`, because Docker is stopped.
+    pub fn may_ask(&self) -> bool {
+        self.socket.may_connect()
+    }
+
+    /// Sends requests even if Docker cannot be found, until the result is dropped.
+    pub fn permit(&self) -> Permit {
+        self.socket.permit()
     }
 
     /// Starts finding out whether Docker is booting, unless that is known or in progress. Does not block.
@@ -227,7 +240,7 @@ impl Client {
     }
 
     fn start_request(&self, path: &str) -> io::Result<PendingRequest> {
-        let mut stream = UnixStream::connect(&self.socket)?;
+        let mut stream = self.socket.connect()?;
         stream.set_nonblocking(true)?;
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
         Ok(PendingRequest(stream))
@@ -247,7 +260,7 @@ impl Client {
     }
 
     fn exchange_within(&self, timeout: Duration, method: &Method, path: &str, body: &[u8]) -> io::Result<Vec<u8>> {
-        let stream = UnixStream::connect(&self.socket)?;
+        let stream = self.socket.connect()?;
         stream.set_read_timeout(Some(timeout))?;
 
         let mut response = Vec::new();

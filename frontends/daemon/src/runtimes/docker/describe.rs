@@ -12,6 +12,7 @@ use model::{PortProtocol, Runtime, mdns, web};
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::objects::{ContainerDetails, ContainerState, ContainerSummary};
+use crate::runtimes::docker::status::ContainerStatus;
 
 /// The most containers in one answer.
 const MAX_MATCHES: usize = 32;
@@ -23,7 +24,7 @@ pub(crate) type Described = (Container, Option<PathBuf>);
 
 /// Returns the containers that `selector` matches, from the runtime that listens on `socket`.
 pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::Result<Vec<Described>> {
-    let client = Client::new(socket.to_owned());
+    let client = Client::new(runtime, socket.to_owned());
     if let Selector::Id(_, id) = selector {
         let (mut container, path) = described(&client, runtime, &inspect(&client, id)?);
         // Podman would inspect all containers to list its networks.
@@ -44,7 +45,7 @@ pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::
     {
         listed.retain(|summary| summary.name() == Some(name));
     }
-    listed.sort_by_key(|summary| (!is_likely(summary, selector), summary.state != "running"));
+    listed.sort_by_key(|summary| (!is_likely(summary, selector), summary.state != ContainerStatus::Running));
 
     let deadline = Instant::now() + TIME_LIMIT;
     let mut found = Vec::new();
@@ -94,7 +95,8 @@ fn may_match(runtime: Runtime, summary: &ContainerSummary, selector: &Selector) 
         Selector::Port(_, port) => {
             // The listing omits the ports of these containers. Inspecting all others too would use up the time limit.
             let networks = &summary.network_settings.networks;
-            let omits_ports = summary.state != "running" || networks.is_empty() || networks.contains_key("host");
+            let omits_ports =
+                summary.state != ContainerStatus::Running || networks.is_empty() || networks.contains_key("host");
             (omits_ports && summary.ports.is_empty())
                 || summary.ports.iter().any(|own| [own.private_port, own.public_port].contains(port))
         }
@@ -197,12 +199,12 @@ fn network_addresses(details: &ContainerDetails) -> Vec<(String, IpAddr)> {
 }
 
 fn run_state(state: &ContainerState) -> RunState {
-    match state.status.as_str() {
-        "running" | "paused" => RunState::Running,
+    match state.status {
+        status if status.is_running() => RunState::Running,
         _ if !state.error.is_empty() => RunState::FailedToStart(state.error.clone()),
         _ if state.oom_killed => RunState::OutOfMemory,
-        "created" => RunState::Created,
-        "restarting" => RunState::Restarting(state.exit_code),
+        ContainerStatus::Created => RunState::Created,
+        ContainerStatus::Restarting => RunState::Restarting(state.exit_code),
         _ => RunState::Exited(state.exit_code),
     }
 }

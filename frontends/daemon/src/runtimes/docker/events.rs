@@ -7,12 +7,12 @@
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use crate::runtimes::docker::client::EVENTS;
 use crate::runtimes::docker::objects::Event;
+use crate::runtimes::docker::socket::Socket;
 
 const PING: &[u8] = b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\n\r\n";
 /// Some versions of Docker close a connection that has been idle for five minutes.
@@ -39,9 +39,9 @@ impl<I> Drop for Events<I> {
 }
 
 /// Subscribes on `stream`, which is connected to `socket`. Blocks until the runtime responds.
-pub(super) fn subscribe(stream: UnixStream, socket: &Path) -> io::Result<impl Iterator<Item = Event> + use<>> {
+pub(super) fn subscribe(stream: UnixStream, socket: &Socket) -> io::Result<impl Iterator<Item = Event> + use<>> {
     let body = BufReader::new(api::get(stream.try_clone()?, EVENTS)?);
-    let idle = UnixStream::connect(socket)?;
+    let idle = socket.connect()?;
     idle.set_read_timeout(Some(PING_INTERVAL))?;
 
     let watched = idle.try_clone()?;

@@ -60,7 +60,7 @@ impl Inventory {
     pub(crate) fn new(runtime: Runtime, socket: PathBuf, state_dir: &Path, timeout: Duration) -> Self {
         Self {
             runtime,
-            client: Client::with_timeout(socket, timeout),
+            client: Client::with_timeout(runtime, socket, timeout),
             inherited_labels: InheritedLabels::of_runtime(runtime, state_dir),
             subscription: None,
             ended: None,
@@ -83,8 +83,7 @@ impl Inventory {
 
     /// Returns whether the runtime can be asked.
     pub(crate) fn is_running(&self) -> bool {
-        let socket = &self.client.socket;
-        socket.exists() && (self.runtime != Runtime::Docker || kernel::docker::may_be_asked(socket))
+        self.client.socket.exists() && self.client.may_ask()
     }
 
     /// Reads all containers once.
@@ -129,7 +128,7 @@ impl Inventory {
 
     fn subscribe(&mut self, follower: Thread) -> io::Result<()> {
         let socket = self.client.socket.clone();
-        let stream = UnixStream::connect(&socket)?;
+        let stream = socket.connect()?;
         let reader = stream.try_clone()?;
         let (sender, events) = mpsc::channel();
         thread::Builder::new().name("expose-events".into()).spawn(move || {

@@ -17,7 +17,9 @@ pub(crate) mod objects;
 pub(crate) mod podman;
 mod podman_projects;
 mod recreate;
+pub(crate) mod socket;
 mod starting;
+pub(crate) mod status;
 pub(crate) mod survey;
 pub(crate) mod watch;
 
@@ -34,6 +36,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use engine::Engine;
+use model::Runtime;
 
 use crate::Error;
 use crate::runtimes::docker::names::DockerNames;
@@ -64,6 +67,8 @@ fn handle(
     method: &str,
     body: &[u8],
 ) -> Response {
+    // A Docker that waits for a response is running.
+    let _permit = names.map(|names| names.client.permit());
     let lookup = names.map(|names| names as &dyn Lookup);
     // A panic does not poison the engine's locks, so the daemon can keep serving requests.
     let response = catch_unwind(AssertUnwindSafe(|| ::docker::call(engine, session, lookup, plugin, method, body)));
@@ -81,11 +86,7 @@ fn handle(
 
 /// Returns the names of Docker's networks that use a Trunkline driver, by ID, or `None` if Docker does not respond.
 pub(crate) fn plugin_networks(socket: &Path) -> Option<BTreeMap<String, objects::NetworkSummary>> {
-    if !kernel::docker::may_be_asked(socket) {
-        return None;
-    }
-
-    let mut networks = client::Client::new(socket.to_owned()).networks().ok()?;
+    let mut networks = client::Client::new(Runtime::Docker, socket.to_owned()).networks().ok()?;
     networks.retain(|network| network.scope == "local" && network.driver.starts_with("trunkline-"));
     Some(networks.into_iter().map(|network| (network.id.clone(), network)).collect())
 }

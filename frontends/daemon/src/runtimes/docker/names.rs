@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -23,16 +22,17 @@ use crate::runtimes::docker::configuration::{Containers, DataRoot};
 use crate::runtimes::docker::image_labels::InheritedLabels;
 use crate::runtimes::docker::lost::Starts;
 use crate::runtimes::docker::notes::Notes;
-use crate::runtimes::docker::objects::{self, ContainerDetails, Event};
+use crate::runtimes::docker::objects::{ContainerDetails, Event};
+use crate::runtimes::docker::socket::Permit;
 use crate::runtimes::docker::starting::StartingContainers;
 
 /// A message to the watcher thread.
 #[derive(Debug)]
 pub(super) enum Message {
     /// Docker called the plugin, so it is running.
-    DockerActive,
+    DockerActive(Permit),
     /// A container could not be attached. Docker emits no event for that.
-    AttachFailed,
+    AttachFailed(Permit),
     /// The event stream was opened. Earlier events were missed.
     Subscribed,
     Event(Event),
@@ -70,7 +70,7 @@ impl DockerNames {
         let names = Self {
             failed_starts: FailedStarts::new(engine.run_dir(), Docker),
             engine,
-            client: Client::new(socket),
+            client: Client::new(Docker, socket),
             watcher,
             starting: StartingContainers::default(),
             starts: Starts::load(state_dir),
@@ -131,7 +131,7 @@ impl DockerNames {
 
         let aliases = Aliases::read(self, &found, Source::Api)?;
         // Compose keeps a failed hook for its logs, but never starts it again, so it needs no address.
-        if aliases.member().is_hook() && objects::is_stopped(&found.state.status) {
+        if aliases.member().is_hook() && found.state.status.is_stopped() {
             let is_automatic = true;
             self.engine.runtimes().container_removed(id, is_automatic);
         }
@@ -297,11 +297,18 @@ impl DockerNames {
         self.engine.runtimes().name_endpoint(endpoint, &container, &[], labels.as_ref()).map_err(io::Error::other)
     }
 
+    /// Tells the watcher about a call to the plugin, which proves that it may connect to Docker.
+    fn report_call(&self, message: fn(Permit) -> Message) {
+        if self.client.may_ask() {
+            // The channel is closed only during shutdown.
+            let _ = self.watcher.send(message(self.client.permit()));
+        }
+    }
+
     /// Runs `lookup` for a plugin request, unless Docker is booting or has stopped responding.
     pub(super) fn try_lookup<T: Default>(&self, lookup: impl FnOnce() -> io::Result<T>) -> T {
         let result = if self.client.is_stalled() || self.client.is_booting() { Ok(T::default()) } else { lookup() };
-        // The channel is closed only during shutdown.
-        let _ = self.watcher.send(Message::DockerActive);
+        self.report_call(Message::DockerActive);
 
         match result {
             Ok(found) => found,
@@ -315,7 +322,7 @@ impl DockerNames {
 
 impl docker::Lookup for DockerNames {
     fn is_available(&self) -> bool {
-        UnixStream::connect(&self.client.socket).is_ok()
+        self.client.socket.connect().is_ok()
     }
 
     fn network_name(&self, network: &BoundNetwork) -> Option<Name> {
@@ -326,11 +333,11 @@ impl docker::Lookup for DockerNames {
         // At boot, the ping's timeout then passes while Docker prepares its containers.
         self.client.send_ping();
         super::host_gateway::publish(&self.engine);
-        let _ = self.watcher.send(Message::DockerActive);
+        self.report_call(Message::DockerActive);
     }
 
     fn attach_failed(&self) {
-        let _ = self.watcher.send(Message::AttachFailed);
+        self.report_call(Message::AttachFailed);
     }
 
     fn joining(&self, name: &Name, networks: &[BoundNetwork]) {
@@ -341,7 +348,7 @@ impl docker::Lookup for DockerNames {
             && self.is_available()
         {
             self.starts.begin(&found.id, &network.id, settings);
-            let _ = self.watcher.send(Message::DockerActive);
+            self.report_call(Message::DockerActive);
         }
     }
 
@@ -358,7 +365,7 @@ impl docker::Lookup for DockerNames {
     }
 
     fn network_created(&self) {
-        let _ = self.watcher.send(Message::DockerActive);
+        self.report_call(Message::DockerActive);
     }
 
     fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container> {

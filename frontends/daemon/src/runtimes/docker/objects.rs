@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use crate::runtimes::docker::starting;
+use crate::runtimes::docker::status::ContainerStatus;
 
 /// Deserializes `null`, which Go writes for an empty map or list, as the default value.
 fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
@@ -25,7 +26,7 @@ pub struct ContainerSummary {
     pub id: String,
     #[serde(deserialize_with = "or_empty")]
     names: Vec<String>,
-    pub(super) state: String,
+    pub(super) state: ContainerStatus,
     /// A description such as `Up 2 hours (unhealthy)`.
     pub(super) status: String,
     /// A listing has only the network mode.
@@ -167,7 +168,7 @@ impl ContainerDetails {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        matches!(self.state.status.as_str(), "running" | "paused")
+        self.state.status.is_running()
     }
 
     /// Returns the container's settings on one of `networks`, if it is configured to have one.
@@ -190,7 +191,7 @@ impl ContainerDetails {
         let fragments =
             ["plugin \"trunkline", "plugins/trunkline", "driver trunkline", "Trunkline", "add interface tl"];
         let is_ours = has_code || fragments.iter().any(|fragment| error.contains(fragment));
-        (should_run && is_stopped(status) && is_ours).then_some(error.as_str())
+        (should_run && status.is_stopped() && is_ours).then_some(error.as_str())
     }
 }
 
@@ -199,15 +200,10 @@ pub(super) fn is_user_defined(network: &str) -> bool {
     !matches!(network, "bridge" | "host" | "none")
 }
 
-/// Returns whether a container in `state` has run before, and is not running now.
-pub(super) fn is_stopped(state: &str) -> bool {
-    matches!(state, "exited" | "restarting")
-}
-
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ContainerState {
-    pub(super) status: String,
+    pub(super) status: ContainerStatus,
     /// Unlike `status`, this is also in the file on disk.
     pub(super) running: bool,
     pub(super) pid: u32,

@@ -13,7 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use engine::{Engine, EventSubscriber, RecvResult};
-use model::{EndpointId, Name, ResolvConf};
+use model::{EndpointId, Name, ResolvConf, Runtime};
 use parking_lot::Mutex;
 
 use crate::runtimes::docker::client::Client;
@@ -35,11 +35,11 @@ static REWRITING: Mutex<()> = Mutex::new(());
 pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> io::Result<JoinHandle<()>> {
     let (_, events) = engine.subscribe_events(None);
     let (described, wakeups) = mpsc::sync_channel(1);
-    let projects = podman_projects::start(Arc::clone(&engine), Client::new(socket.clone()), wakeups)?;
+    let projects = podman_projects::start(Arc::clone(&engine), Client::new(Runtime::Podman, socket.clone()), wakeups)?;
     engine.runtimes().set_unanswered_containers(&BTreeSet::new());
 
     thread::Builder::new().name("podman-labels".into()).spawn(move || {
-        watch(&engine, &Client::new(socket), events, described);
+        watch(&engine, &Client::new(Runtime::Podman, socket), events, described);
         let _ = projects.join();
     })
 }

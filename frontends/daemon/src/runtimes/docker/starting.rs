@@ -177,7 +177,7 @@ fn possible_containers(listed: &[ContainerSummary], networks: &[BoundNetwork]) -
         }
 
         let possible = Container { id: Container::field(&container.id), name, ..Container::default() };
-        match (is_running(container), is_member(container, networks)) {
+        match (container.state.is_running(), is_member(container, networks)) {
             (false, true) => stopped.push(possible),
             (true, false) => running.push(possible),
             _ => {}
@@ -192,10 +192,6 @@ fn is_member(container: &ContainerSummary, networks: &[BoundNetwork]) -> bool {
 
 pub(super) fn refers_to_any(key: &str, networks: &[BoundNetwork]) -> bool {
     networks.iter().any(|network| refers_to(key, network))
-}
-
-fn is_running(container: &ContainerSummary) -> bool {
-    matches!(container.state.as_str(), "running" | "paused")
 }
 
 #[cfg(test)]
@@ -244,7 +240,8 @@ mod tests {
         let listener = UnixListener::bind(&socket).unwrap();
         let server = std::thread::spawn(move || serve(&listener, locked));
 
-        let client = Client::new(socket.clone());
+        let client = Client::new(model::Runtime::Docker, socket.clone());
+        let _permit = client.permit();
         let found = StartingContainers::default().find_locked(&client, &stopped, &running, true).unwrap();
         drop(UnixStream::connect(&socket).unwrap());
         assert!(names(&found).contains(&locked.to_owned()), "{locked}: {found:?}");

@@ -13,6 +13,7 @@ use topology::ServiceState;
 
 use crate::runtimes::docker::client::Client;
 use crate::runtimes::docker::objects::{ContainerDetails, ContainerSummary};
+use crate::runtimes::docker::status::ContainerStatus;
 use crate::runtimes::docker::{describe, recreate, starting};
 
 /// A container in its runtime's listing.
@@ -38,7 +39,7 @@ pub(crate) fn list(docker: Option<&PathBuf>, podman: Option<&PathBuf>) -> Result
     for (runtime, socket) in [(Runtime::Docker, docker), (Runtime::Podman, podman)] {
         let Some(socket) = socket else { continue };
         let all = true;
-        match Client::new(socket.clone()).containers(all) {
+        match Client::new(runtime, socket.clone()).containers(all) {
             Ok(listed) => {
                 found.extend(listed.into_iter().map(|summary| Listed::new(runtime, summary, socket.clone())));
             }
@@ -77,7 +78,7 @@ impl Listed {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.summary.state.as_str(), "running" | "paused")
+        self.summary.state.is_running()
     }
 
     /// Returns whether the container keeps exiting.
@@ -86,8 +87,8 @@ impl Listed {
     /// loop is hardly ever in the state `restarting`, so several restarts count too, if the last was within a minute.
     pub(crate) fn is_restarting(&self) -> bool {
         // Both runtimes give the first minute in seconds, as in `Up 12 seconds`. Older containers need no inspection.
-        let has_just_started = self.summary.state == "running" && self.summary.status.contains("second");
-        self.summary.state == "restarting"
+        let has_just_started = self.summary.state == ContainerStatus::Running && self.summary.status.contains("second");
+        self.summary.state == ContainerStatus::Restarting
             || (has_just_started && self.inspect().is_some_and(|details| details.restart_count >= CRASH_LOOP_RESTARTS))
     }
 
@@ -95,11 +96,15 @@ impl Listed {
     pub(crate) fn unusual_state(&self) -> Option<ServiceState> {
         // These codes follow `docker stop`, and the signals INT, KILL and TERM.
         let is_orderly = ["(0)", "(130)", "(137)", "(143)"].iter().any(|code| self.summary.status.contains(code));
-        match self.summary.state.as_str() {
+        match self.summary.state {
             _ if self.is_restarting() => Some(ServiceState::Restarting),
-            "paused" => Some(ServiceState::Paused),
-            "exited" | "stopped" | "dead" if !is_orderly || self.ran_out_of_memory() => Some(ServiceState::Exited),
-            "running" if self.is_unhealthy() => Some(ServiceState::Unhealthy),
+            ContainerStatus::Paused => Some(ServiceState::Paused),
+            ContainerStatus::Exited | ContainerStatus::Stopped | ContainerStatus::Dead
+                if !is_orderly || self.ran_out_of_memory() =>
+            {
+                Some(ServiceState::Exited)
+            }
+            ContainerStatus::Running if self.is_unhealthy() => Some(ServiceState::Unhealthy),
             _ => None,
         }
     }
@@ -156,7 +161,7 @@ impl Listed {
 
     /// Returns `None` if the container has been removed or is being started, in which case it has nothing to report.
     fn inspect(&self) -> Option<&ContainerDetails> {
-        self.details.get_or_init(|| Client::new(self.socket.clone()).container(self.id()).ok()).as_ref()
+        self.details.get_or_init(|| Client::new(self.runtime, self.socket.clone()).container(self.id()).ok()).as_ref()
     }
 }
 
@@ -185,6 +190,7 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let socket = directory.path().join("docker.sock");
             let listener = UnixListener::bind(&socket).unwrap();
+            fs::write(socket.with_extension("pid"), "1").unwrap();
             let details = json!({ "State": { "OOMKilled": oom_killed } }).to_string();
             std::thread::spawn(move || respond_once(&listener, &details));
 

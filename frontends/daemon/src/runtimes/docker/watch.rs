@@ -19,6 +19,7 @@ use model::compose::Member;
 use crate::runtimes::docker::directory::Directory;
 use crate::runtimes::docker::names::{DockerNames, Message};
 use crate::runtimes::docker::objects::Event;
+use crate::runtimes::docker::socket::Permit;
 use crate::runtimes::docker::{events, lost, objects};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -62,6 +63,8 @@ struct Work {
     /// Whether Docker has responded on `stream`.
     is_subscribed: bool,
     should_connect: bool,
+    /// Held from a call to the plugin until the events end.
+    permit: Option<Permit>,
     /// Whether all containers must be listed, because events may have been missed.
     should_list: bool,
     /// The IDs of the containers to inspect.
@@ -82,7 +85,7 @@ impl Work {
             || !names.starts.is_empty();
         let is_used = has_containers || !names.engine.bound_networks().is_empty();
         // A Docker that starts later announces itself with a call to a plugin.
-        let should_connect = is_used && kernel::docker::may_be_asked(&names.client.socket);
+        let should_connect = is_used && names.client.may_ask();
 
         // The DNS server replaces its directory as soon as it connects.
         let mut directory = Directory::default();
@@ -95,6 +98,7 @@ impl Work {
             stream: None,
             is_subscribed: false,
             should_connect,
+            permit: None,
             should_list: false,
             containers: BTreeSet::new(),
             directory,
@@ -131,8 +135,12 @@ impl Work {
 
             while let Some(message) = next.take().or_else(|| messages.try_recv().ok()) {
                 match message {
-                    Message::DockerActive => self.should_connect = self.stream.is_none(),
-                    Message::AttachFailed => {
+                    Message::DockerActive(permit) => {
+                        self.permit = Some(permit);
+                        self.should_connect = self.stream.is_none();
+                    }
+                    Message::AttachFailed(permit) => {
+                        self.permit = Some(permit);
                         self.should_connect = self.stream.is_none();
                         self.should_list = true;
                     }
@@ -204,7 +212,7 @@ impl Work {
         let endpoints = self.names.engine.runtimes().bound_containers();
         if endpoints.values().any(|bound| bound.container.id.is_none() || !bound.is_identified) {
             // Wait before reconnecting, in case Docker closes every connection.
-            self.should_connect = kernel::docker::may_be_asked(&self.names.client.socket);
+            self.should_connect = self.names.client.may_ask();
             return Err(io::Error::new(io::ErrorKind::NotConnected, "not connected to Docker"));
         }
         Ok(())
@@ -223,7 +231,7 @@ impl Work {
             let networks = &container.network_settings.networks;
             let has_endpoint = networks.values().any(|settings| endpoints.contains_key(&settings.endpoint));
             let has_custom_network = networks.keys().any(|name| objects::is_user_defined(name));
-            let may_have_failed = objects::is_stopped(&container.state) && (networks.is_empty() || has_custom_network);
+            let may_have_failed = container.state.is_stopped() && (networks.is_empty() || has_custom_network);
             if has_custom_network {
                 self.directory.queue(&container.id);
             }
@@ -282,6 +290,7 @@ impl Work {
     /// The directory stays, because with live-restore, the containers keep running and resolving names.
     fn forget_docker(&mut self) {
         self.stream = None;
+        self.permit = None;
         self.is_subscribed = false;
         self.names.engine.runtimes().set_runtime_findings(Vec::new());
         for id in &self.names.failed_starts.ids() {
@@ -335,7 +344,7 @@ impl Work {
     /// Connects to Docker and starts a thread that forwards its events.
     fn subscribe(&mut self) -> io::Result<()> {
         let socket = self.names.client.socket.clone();
-        let stream = UnixStream::connect(&socket)?;
+        let stream = socket.connect()?;
         let reader = stream.try_clone()?;
         let watcher = self.names.watcher.clone();
         // This thread is not joined, so it must not keep the engine alive.

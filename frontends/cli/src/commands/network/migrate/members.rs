@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::io;
 
-use ::daemon::{ContainerSummary, NetworkSummary};
+use ::daemon::{ContainerStatus, ContainerSummary, NetworkSummary};
 use model::{EndpointOptions, ErrorCode, PublishedPorts};
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +21,8 @@ const MAC_OPTION: &str = "mac_address";
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) name: String,
-    /// Its state when it was inspected, such as `running`.
-    status: String,
+    /// Its state when it was inspected.
+    status: ContainerStatus,
     pub(super) config: EndpointConfig,
     ports: Vec<PublishedPorts>,
 }
@@ -30,7 +30,12 @@ pub(super) struct Member {
 impl Member {
     /// Returns its name, state, IP addresses and MAC address, for a table.
     pub(super) fn row(&self) -> Vec<String> {
-        vec![self.name.clone(), self.status.clone(), self.addresses().join(", "), self.config.mac_address.clone()]
+        vec![
+            self.name.clone(),
+            self.status.name().to_owned(),
+            self.addresses().join(", "),
+            self.config.mac_address.clone(),
+        ]
     }
 
     /// Returns a warning if its port mappings will change what the LAN reaches at its address.
@@ -104,7 +109,7 @@ pub(super) fn list(
         members.retain(|member| member.id != summary.id);
         let config = pinned_config(&container, definition, &members).map_err(docker::failed(&inspect))?;
         let ports = container.port_mappings().map_err(docker::failed(&inspect))?;
-        let member = Member { id: summary.id.clone(), name, status: container.status().to_owned(), config, ports };
+        let member = Member { id: summary.id.clone(), name, status: container.status(), config, ports };
         member.check_options()?;
         members.push(member);
     }
@@ -138,7 +143,7 @@ fn obstacle(
     if container.is_running() && !exists {
         return Some(format!("it was created on network {mode}, which no longer exists; hint: recreate it first"));
     }
-    if container.status() == "restarting" {
+    if container.status() == ContainerStatus::Restarting {
         let name = summary.name().unwrap_or(&summary.id);
         return Some(format!("it keeps restarting; hint: run `docker stop {name}` first"));
     }
@@ -152,7 +157,7 @@ fn pinned_config(container: &Container, definition: &Definition, others: &[Membe
 
     // After an interrupted run, Docker can have given a disconnected container's address to a new one. Both cannot keep
     // it, so do not pin an address that another member has.
-    let running = others.iter().filter(|other| matches!(other.status.as_str(), "running" | "paused"));
+    let running = others.iter().filter(|other| other.status.is_running());
     let taken: Vec<&str> = running.flat_map(Member::addresses).collect();
     let addresses = config.addresses.get_or_insert_default();
     for (pinned, field) in [(&mut addresses.ipv4, "IPAddress"), (&mut addresses.ipv6, "GlobalIPv6Address")] {

@@ -5,6 +5,8 @@ use std::io;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ::daemon::ContainerStatus;
+
 use super::definition::Driver;
 use super::journal::Migration;
 use super::members::Member;
@@ -168,7 +170,7 @@ impl<'a> Switch<'a> {
             if self.is_connected(&before, network_id) {
                 return Ok(Some(before));
             }
-            if before.status() == "restarting" {
+            if before.status() == ContainerStatus::Restarting {
                 sleep(POLL_INTERVAL);
                 continue;
             }
