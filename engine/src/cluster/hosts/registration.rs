@@ -3,7 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use store::LeaseId;
+use model::Host;
+use store::{LeaseId, Txn};
 
 use crate::cluster::hosts::clone_detection;
 use crate::cluster::records::ClusterRecords;
@@ -14,6 +15,7 @@ use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
 use crate::reconcile::repair;
 use crate::schema;
+use crate::schema::access;
 
 /// Registers this host and renews its lease three times per TTL, until shutdown.
 pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
@@ -70,6 +72,7 @@ fn renew(cx: &Context, cluster: &ClusterRecords, lease: Option<LeaseId>) -> Resu
             cx.store.keep_alive(lease)?;
             // After a refusal, only a write shows whether the credentials have been corrected.
             if !is_record_outdated(cx) && cx.records.refusal().is_none() {
+                restore_if_deleted(cx, cluster, lease)?;
                 return Ok(lease);
             }
             lease
@@ -106,8 +109,33 @@ fn detect_clone(cx: &Context) {
 /// Writes this host's record under `lease`, plus a permanent copy. Does not renew the lease.
 fn put_this_host(cx: &Context, lease: LeaseId) -> Result<(), store::Error> {
     let host = host_ip::local_host_record(cx);
-    cx.store.commit(schema::put_host(&host, lease).put(schema::known_key(&host.id), schema::json(&host)))?;
+    cx.store.commit(registration(&host, lease))?;
     tracing::info!(host = %host.name, vtep = %host.vtep, mtu = host.underlay_mtu, "host registered");
+    Ok(())
+}
+
+fn registration(host: &Host, lease: LeaseId) -> Txn {
+    schema::put_host(host, lease).put(schema::known_key(&host.id), schema::json(host))
+}
+
+/// Writes the registration again if it was deleted before the watch began, which therefore never reports that.
+///
+/// The registry also lacks a registration that is merely new, so only the store can tell. A healthy host finds itself
+/// in the registry, and sends no request.
+fn restore_if_deleted(cx: &Context, cluster: &ClusterRecords, lease: LeaseId) -> Result<(), store::Error> {
+    let id = &cx.this_host.id;
+    let is_listed = cx.registry.lock().hosts.get(id).is_some_and(|known| known.missing_since.is_none());
+    let key = schema::host_key(id);
+    if is_listed || !cluster.reachability.is_reachable() || cx.store.get(&key)?.is_some() {
+        return Ok(());
+    }
+
+    // The conditions keep this from undoing the host's removal, or from replacing a clone's registration.
+    let txn = registration(&host_ip::local_host_record(cx), lease);
+    let txn = txn.absent(key).exists(schema::known_key(id)).absent(schema::removed_key(id));
+    if access::unless_conflict(cx.store.commit(txn))?.is_some() {
+        tracing::info!("host registered again, because its registration was deleted");
+    }
     Ok(())
 }
 
