@@ -44,6 +44,7 @@ mod ping;
 mod podman;
 mod process;
 mod reaper;
+mod scheduling;
 mod server;
 mod service;
 mod supervisor;
