@@ -10,6 +10,7 @@ use model::view::Finding;
 use store::Store;
 
 use crate::nftables::store::StoreFirewall;
+use crate::system::Clock;
 
 /// The settings passed to [`Engine::open`](crate::Engine::open).
 #[derive(Debug, Clone)]
@@ -79,6 +80,10 @@ pub struct EngineConfig {
     pub store_recovery_timeout: Duration,
     /// Interval between full comparisons of the records with the kernel, which supplement kernel notifications.
     pub audit_interval: Duration,
+    /// How long the DNS server may take to start or reconnect before it counts as not running.
+    pub dns_grace_period: Duration,
+    /// The wall clock. Timeouts and intervals do not use it.
+    pub clock: Clock,
 }
 
 impl EngineConfig {
@@ -118,6 +123,8 @@ impl EngineConfig {
             store_startup_timeout: Duration::from_secs(20),
             store_recovery_timeout: Duration::from_secs(45),
             audit_interval: Duration::from_secs(60),
+            dns_grace_period: Duration::from_secs(10),
+            clock: Clock::default(),
         }
     }
 }

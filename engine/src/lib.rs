@@ -95,4 +95,5 @@ pub use registry::announced::AnnouncedEndpoint;
 pub use registry::host_gateway::HostGateway;
 pub use registry::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
 pub use schema::gossip_record::GossipKey;
+pub use system::Clock;
 pub use views::local_view::LocalView;

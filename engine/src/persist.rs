@@ -6,7 +6,7 @@ use store::Txn;
 use crate::addresses::slots;
 use crate::context::Context;
 use crate::schema::{access, rewrite};
-use crate::{Error, schema, system};
+use crate::{Error, schema};
 
 /// Commits `txn` to the shared store and returns its revision. Reports a failure as a possible outage.
 fn commit(cx: &Context, txn: Txn) -> Result<u64, store::Error> {
@@ -126,7 +126,7 @@ pub(crate) fn handoff_stage(cx: &Context, id: &EndpointId) -> Option<Stage> {
 /// Writes a handoff record to the embedded store, then updates the registry.
 pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
     let is_same_stage = handoff_stage(cx, &handoff.endpoint) == Some(handoff.stage);
-    let since = if is_same_stage { handoff.since } else { system::now() };
+    let since = if is_same_stage { handoff.since } else { cx.config.clock.now() };
     let handoff = Handoff { since, ..handoff };
 
     let key = key(&handoff.endpoint);

@@ -11,10 +11,10 @@ use model::{
     Runtime,
 };
 
-use crate::context::this_host::ThisHost;
+use crate::Error;
+use crate::context::Context;
 use crate::registry::index::Key;
 use crate::registry::{Registry, in_use};
-use crate::{Error, system};
 
 /// A parsed request for a new endpoint.
 #[derive(Debug, Clone, Default)]
@@ -155,13 +155,13 @@ impl EndpointRequest {
             .exposing(self.exposed.as_ref())
     }
 
-    /// Builds the record of a new endpoint on `host` with the allocated addresses `ep_iface`.
+    /// Builds the record of a new endpoint on this host with the allocated addresses `ep_iface`.
     pub(crate) fn into_endpoint(
         self,
         id: EndpointId,
         name: Name,
         network: &Network,
-        host: &ThisHost,
+        cx: &Context,
         ep_iface: EndpointInterface,
         attachment: Attachment,
     ) -> Endpoint {
@@ -171,8 +171,8 @@ impl EndpointRequest {
             name,
             network: network.id.clone(),
             ep_iface,
-            host: host.id.clone(),
-            locator: host.vtep(),
+            host: cx.this_host.id.clone(),
+            locator: cx.this_host.vtep(),
             egress: Vec::new(),
             attachment,
             owner: self.owner,
@@ -196,7 +196,7 @@ impl EndpointRequest {
             secret_labels: Default::default(),
             moved_from: None,
             fingerprint: self.fingerprint,
-            created: system::now(),
+            created: cx.config.clock.now(),
         }
     }
 }

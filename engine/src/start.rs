@@ -16,6 +16,7 @@ use crate::cluster::outage::reachability::Reachability;
 use crate::cluster::records::ClusterRecords;
 use crate::cluster::sync::{maintenance, ordering, watcher};
 use crate::config::EngineConfig;
+use crate::context::events::EventLog;
 use crate::context::gossip::GossipSlot;
 use crate::context::queries::QuerySlot;
 use crate::context::readings::Readings;
@@ -36,30 +37,34 @@ use crate::records::local::LocalRecords;
 use crate::registry::Registry;
 use crate::{Error, load};
 
-/// The engine's components after construction, before records are loaded or threads are started.
+/// The engine's components before its threads are started.
 pub(crate) struct Wiring {
     pub(crate) cx: Arc<Context>,
     cluster: Option<Arc<ClusterRecords>>,
     kernel_events: Events,
 }
 
-/// Starts an engine with the built-in managers and `extra`.
-pub(crate) fn start_engine(
+/// Builds an engine with the built-in managers and `extra`, and recovers its state. Starts no threads.
+pub(crate) fn load_engine(
     config: &EngineConfig,
     kernel: Arc<dyn Kernel>,
     local: Arc<dyn Store>,
     extra: Vec<Arc<dyn Manager>>,
-) -> Result<(Arc<Context>, Arc<Managers>), Error> {
-    let managers = Arc::new(Managers::new(extra));
+) -> Result<(Wiring, Arc<Managers>), Error> {
+    let managers = Arc::new(Managers::new(config, extra));
     let wiring = wire(config, kernel, local, managers.iter().filter_map(|manager| manager.subscription()).collect())?;
+    load_and_recover(&wiring.cx, &managers, wiring.cluster.as_deref())?;
+    Ok((wiring, managers))
+}
 
+/// Starts the background threads of a loaded engine. If one cannot be started, stops the others.
+pub(crate) fn start_threads(wiring: Wiring, managers: &Arc<Managers>) -> Result<(), Error> {
     let cx = Arc::clone(&wiring.cx);
-    load_and_recover(&cx, &managers, wiring.cluster.as_deref())?;
-    if let Err(error) = spawn_threads(wiring, &managers) {
-        stop_engine(&cx, &managers);
-        return Err(error);
+    let result = spawn_threads(wiring, managers);
+    if result.is_err() {
+        stop_engine(&cx, managers);
     }
-    Ok((cx, managers))
+    result
 }
 
 /// Stops all background threads and waits for them to exit.
@@ -98,7 +103,7 @@ pub(crate) fn wire(
     let local = write_guard::wrap(Arc::clone(&raw_local));
     let changes = Arc::default();
     let locks = Arc::default();
-    let events = Arc::default();
+    let events = Arc::new(EventLog::new(config.clock.clone()));
     let threads = Threads::new(kernel_events.close_guard());
 
     let servers = config.store_servers.iter().map(|server| (server.ip(), "used by the shared store".to_owned()));

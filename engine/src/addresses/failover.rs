@@ -15,7 +15,7 @@ use crate::error::outage::Outage;
 use crate::registry::host_state::HostState;
 use crate::registry::{Registry, in_use};
 use crate::schema::{access, hint_record};
-use crate::{Error, request, schema, system};
+use crate::{Error, request, schema};
 
 /// Releases the endpoints on failed hosts that have one of `addresses` or `mac`, if `network` allows that.
 ///
@@ -70,7 +70,7 @@ fn failed_holders(registry: &Registry, network: &Network, addresses: &[IpAddr], 
 /// Deletes the record and the claims of `holder`, unless its host has registered again.
 fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Error> {
     // Remember the addresses, so that a container that specifies only some of them gets the others too.
-    let departure = hints::departure(&cx.registry.lock(), network, holder, system::now());
+    let departure = hints::departure(&cx.registry.lock(), network, holder, cx.config.clock.now());
     let txn = schema::delete_endpoint(network, holder).absent(schema::host_key(&holder.host));
     let txn = hint_record::add(txn, &network.id, departure.as_ref());
     let failed = cx.records.failed("take over the addresses of container", holder.display_name());

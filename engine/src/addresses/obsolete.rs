@@ -9,7 +9,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use ledger::Holder;
-use model::{Endpoint, NetworkId};
+use model::{Endpoint, NetworkId, Timestamp};
 use store::Txn;
 
 use crate::addresses::{hints, slots};
@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::registry::Registry;
 use crate::schema::hint_record::Departure;
 use crate::schema::{access, hint_record, validate};
-use crate::{Error, schema, system};
+use crate::{Error, schema};
 
 fn directory(cx: &Context) -> PathBuf {
     cx.config.run_dir.join("obsolete")
@@ -88,7 +88,7 @@ pub(crate) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
     while let Some(record) = cx.store.get(&schema::endpoint_key(endpoint)).map_err(failed())? {
         let stored = validate::endpoint(&record.key, &record.value).unwrap_or_else(|_| endpoint.clone());
         let txn = access::delete_stored_endpoint(&*cx.store, Txn::new(), &stored, &record).map_err(failed())?;
-        let departure = departure(&cx.registry.lock(), endpoint);
+        let departure = departure(&cx.registry.lock(), endpoint, cx.config.clock.now());
 
         let committed = cx.store.commit(hint_record::add(txn, &endpoint.network, departure.as_ref()));
         if access::unless_conflict(committed).map_err(failed())?.is_some() {
@@ -102,7 +102,7 @@ pub(crate) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
 }
 
 /// Returns the hint for other hosts, if the endpoint's container was the last to use its address.
-fn departure(registry: &Registry, endpoint: &Endpoint) -> Option<Departure> {
+fn departure(registry: &Registry, endpoint: &Endpoint, now: Timestamp) -> Option<Departure> {
     let network = registry.networks.get(&endpoint.network)?;
     let key = schema::claim_key(network, endpoint.ep_iface.addresses().next()?.addr());
     let last = &registry.ledger().history(&key)?.tenancies().last()?.assignment;
@@ -110,7 +110,7 @@ fn departure(registry: &Registry, endpoint: &Endpoint) -> Option<Departure> {
         return None;
     }
 
-    let mut departure = hints::departure(registry, network, endpoint, system::now())?;
+    let mut departure = hints::departure(registry, network, endpoint, now)?;
     departure.assignment.is_service = last.is_service;
     Some(departure)
 }

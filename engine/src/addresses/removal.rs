@@ -1,7 +1,7 @@
 //! Removes an endpoint from the stores and the registry, and hands its addresses back to the ledger.
 
 use ledger::{Input, Keep, Leases, PreviousAssignment, Stop};
-use model::{Endpoint, EndpointId, Network};
+use model::{Endpoint, EndpointId, Network, Timestamp};
 use store::Pending;
 
 use crate::addresses::claims::Work;
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::registry::{Registry, lineage, runtime_networks};
 use crate::schema::hint_record::Departure;
 use crate::schema::{access, hint_record};
-use crate::{Error, schema, system};
+use crate::{Error, schema};
 
 /// Removes `endpoint`, whose addresses stay in use until `unlink` has deleted its interfaces. `has_run` is false after
 /// a failed attach, which must not replace what is known about the previous user of the addresses. Otherwise, the
@@ -31,7 +31,7 @@ pub(crate) fn remove_endpoint(
 
     let is_online = cx.records.outage().is_none();
     let mut registry = cx.registry.lock();
-    let stop = has_run.then(|| describe_stop(&registry, network, endpoint, leases));
+    let stop = has_run.then(|| describe_stop(&registry, network, endpoint, leases, cx.config.clock.now()));
     let mut departure = None;
     if let Some(stop) = &stop {
         let hint = hints::departure(&registry, network, endpoint, stop.assignment.released);
@@ -126,8 +126,14 @@ fn await_deletion(
     Ok(())
 }
 
-fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint, leases: Option<Leases>) -> Stop {
-    let mut assignment = PreviousAssignment::of(endpoint, system::now());
+fn describe_stop(
+    registry: &Registry,
+    network: &Network,
+    endpoint: &Endpoint,
+    leases: Option<Leases>,
+    now: Timestamp,
+) -> Stop {
+    let mut assignment = PreviousAssignment::of(endpoint, now);
     let sandbox = endpoint.attachment.sandbox.as_ref().map(ToString::to_string);
     let is_container = endpoint.has_runtime() || sandbox.is_some();
     let reports_removal = endpoint.is_docker() || sandbox.is_some();

@@ -7,13 +7,13 @@
 use std::net::IpAddr;
 
 use ledger::{Holder, PreviousAssignment};
-use model::{MacAddr, Network};
+use model::{MacAddr, Network, Timestamp};
 
 use crate::addresses::choice;
 use crate::context::Context;
 use crate::registry::Registry;
 use crate::request::EndpointRequest;
-use crate::{Error, request, schema, system};
+use crate::{Error, request, schema};
 
 /// Sets [`EndpointRequest::repeated`], and removes the values that the endpoint gets without asking for them.
 pub(crate) fn recognize(cx: &Context, network: &str, request: &mut EndpointRequest) -> Result<(), Error> {
@@ -22,7 +22,7 @@ pub(crate) fn recognize(cx: &Context, network: &str, request: &mut EndpointReque
 
     let registry = cx.registry.lock();
     let network = registry.network(network)?.clone();
-    let latest = latest_assignment(&registry, &network, request);
+    let latest = latest_assignment(&registry, &network, request, cx.config.clock.now());
     request.repeated = latest.filter(|old| is_repeated(&registry, &network, request, old));
     drop(registry);
 
@@ -41,12 +41,17 @@ pub(crate) fn recognize(cx: &Context, network: &str, request: &mut EndpointReque
 }
 
 /// Returns what the requested interface of the container had last on this host.
-fn latest_assignment(registry: &Registry, network: &Network, request: &EndpointRequest) -> Option<PreviousAssignment> {
+fn latest_assignment(
+    registry: &Registry,
+    network: &Network,
+    request: &EndpointRequest,
+    now: Timestamp,
+) -> Option<PreviousAssignment> {
     // Runtimes go on with the attach even if the detach has failed.
     if let Some(owner) = &request.owner
         && let Some(endpoint) = request::owned_by(registry, owner).find(|endpoint| endpoint.network == network.id)
     {
-        return Some(PreviousAssignment::of(endpoint, system::now()));
+        return Some(PreviousAssignment::of(endpoint, now));
     }
 
     let holder = Holder { host: registry.this_host.as_ref().map(|(id, _)| id.clone()), ..request.holder() };

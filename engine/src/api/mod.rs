@@ -73,7 +73,9 @@ impl Engine {
     /// Fails if the kernel or the embedded store cannot be read, or if another running host uses a copy of this host's
     /// state. An unreachable shared store is not an error.
     pub fn open(config: EngineConfig, kernel: Arc<dyn Kernel>, local: Arc<dyn Store>) -> Result<Arc<Self>, Error> {
-        let (cx, managers) = start::start_engine(&config, kernel, local, Vec::new())?;
+        let (wiring, managers) = start::load_engine(&config, kernel, local, Vec::new())?;
+        let cx = Arc::clone(&wiring.cx);
+        start::start_threads(wiring, &managers)?;
         Ok(Arc::new(Self { cx, managers }))
     }
 

@@ -17,7 +17,7 @@ use crate::interfaces::namespaces;
 use crate::managers::host_access::addresses;
 use crate::networks::dismantle;
 use crate::schema::{SNAPSHOT, access, host_addresses, validate};
-use crate::{Error, persist, schema, system};
+use crate::{Error, persist, schema};
 
 /// Returns the cached snapshot's entries and its revision in the shared store, which is 0 if there is no snapshot.
 pub(super) fn load_snapshot(cx: &Context) -> Result<(Vec<Entry>, u64), Error> {
@@ -102,7 +102,12 @@ fn migrate_records(cx: &Context, cluster: &ClusterRecords, own: &mut OwnRecords)
         }
     }
 
-    access::commit_to(&*cx.local, "save", "the local containers", Txn::new().put(COMPLETE, system::now().0.to_string()))
+    access::commit_to(
+        &*cx.local,
+        "save",
+        "the local containers",
+        Txn::new().put(COMPLETE, cx.config.clock.now().0.to_string()),
+    )
 }
 
 /// Fails if the store lacks any of the `running` endpoints, because their addresses could then be allocated twice.

@@ -8,7 +8,7 @@ use model::Timestamp;
 use model::view::Event;
 use parking_lot::{Condvar, Mutex};
 
-use crate::system;
+use crate::system::Clock;
 
 /// Number of events that the log buffers, and therefore the maximum lag of a subscriber.
 ///
@@ -92,6 +92,7 @@ pub(crate) struct EventLog(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
+    clock: Clock,
     inner: Mutex<Inner>,
     changed: Condvar,
 }
@@ -138,6 +139,10 @@ impl Inner {
 }
 
 impl EventLog {
+    pub(crate) fn new(clock: Clock) -> Self {
+        Self(Arc::new(Shared { clock, ..Shared::default() }))
+    }
+
     /// Appends an event and wakes the subscribers.
     pub(crate) fn push(&self, kind: EventKind, event: Event) {
         let mut inner = self.0.inner.lock();
@@ -191,7 +196,7 @@ impl EventLog {
         }
 
         let event = Event {
-            time: system::now(),
+            time: self.0.clock.now(),
             object: object.into(),
             action: action.into(),
             id: id.into(),

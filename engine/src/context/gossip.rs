@@ -11,9 +11,7 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::{Endpoint, EndpointId, MacAddr, NetworkId};
-
-use crate::system;
+use model::{Endpoint, EndpointId, MacAddr, NetworkId, Timestamp};
 
 /// The gossip transport. Implementations deliver only events signed with the cluster's key, and do not block.
 pub trait Gossip: Send + Sync + std::fmt::Debug {
@@ -47,8 +45,8 @@ impl GossipSlot {
 
     /// Returns the next event sequence number. It is based on the clock, so it also increases across restarts unless
     /// the clock is set back.
-    pub(crate) fn next_number(&self) -> u64 {
-        let now = system::now().0;
+    pub(crate) fn next_number(&self, now: Timestamp) -> u64 {
+        let now = now.0;
         let last = self.last.try_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(now.max(last + 1)));
         last.map_or(now, |last| now.max(last + 1))
     }

@@ -14,7 +14,6 @@ use crate::managers::floating::FloatingIpHolders;
 use crate::managers::multicast::MulticastStats;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
-use crate::system;
 
 /// A snapshot of the engine's object counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -122,7 +121,10 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         held: registry.obsolete.len(),
         pools: used.iter().flat_map(|network| pool_usage(&registry, network)).collect(),
         floating_ips,
-        leases: used.iter().filter_map(|network| lease_counts(managers, &registry, network)).collect(),
+        leases: used
+            .iter()
+            .filter_map(|network| lease_counts(managers, &registry, network, cx.config.clock.now()))
+            .collect(),
     }
 }
 
@@ -154,13 +156,12 @@ fn range_size(range: &AddressRange) -> u128 {
     (number(range.last()) - number(range.first())).saturating_add(1)
 }
 
-fn lease_counts(managers: &Managers, registry: &Registry, network: &Network) -> Option<LeaseCounts> {
+fn lease_counts(managers: &Managers, registry: &Registry, network: &Network, now: Timestamp) -> Option<LeaseCounts> {
     let endpoints = registry.endpoints.on(&network.id);
     let leases: Vec<_> = endpoints.iter().flat_map(|endpoint| managers.dhcp.lease_times(&endpoint.id)).collect();
     let next_expiry = leases.iter().filter_map(|(_, expiry)| *expiry).min();
     let mut counts = LeaseCounts { network: network.name.to_string(), next_expiry, ..LeaseCounts::default() };
 
-    let now = system::now();
     let has_passed = |time: &Option<Timestamp>| time.is_some_and(|time| time <= now);
     for (renewal, expiry) in &leases {
         if has_passed(expiry) {

@@ -14,7 +14,7 @@ use crate::docker::link_sysctls;
 use crate::interfaces::drift::Drift;
 use crate::interfaces::{links, namespaces};
 use crate::managers::overlay;
-use crate::{Error, persist, system};
+use crate::{Error, persist};
 
 /// The time after a change of stage, in milliseconds, at which Docker has probably just finished its configuration.
 const SETTLING_MS: Range<u64> = 250..30_000;
@@ -50,7 +50,7 @@ pub(super) fn record_interface(cx: &Context, handoff: &Handoff, link: &ObservedL
 /// look. The interface of an overlay is never recorded.
 pub(crate) fn unrecorded_interfaces(cx: &Context) -> Vec<(EndpointId, bool)> {
     let registry = cx.registry.lock();
-    let now = system::now();
+    let now = cx.config.clock.now();
 
     let mut unrecorded = Vec::new();
     for handoff in registry.runtimes.handoffs.values().filter(|handoff| handoff.interface.is_none()) {

@@ -92,7 +92,7 @@ fn reserve_sandbox(cx: &Context, caller: Caller, id: SandboxId, request: &Sandbo
         log: request.log.clone(),
         remove: request.remove,
         status: SandboxStatus::Running,
-        created: system::now(),
+        created: cx.config.clock.now(),
     };
 
     let mut registry = cx.registry.lock();
@@ -184,7 +184,7 @@ fn handle_exit(
         }
     }
 
-    let status = SandboxStatus::Exited { code, at: system::now() };
+    let status = SandboxStatus::Exited { code, at: cx.config.clock.now() };
     let attributes = match code {
         Some(code) => vec![("code", code.to_string())],
         None => Vec::new(),

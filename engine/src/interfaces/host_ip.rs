@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 use model::Host;
 
+use crate::Error;
 use crate::context::Context;
 use crate::schema::validate;
-use crate::{Error, system};
 
 /// The default VXLAN UDP port (RFC 7348). `-o vxlan_port` overrides it.
 pub(crate) const VXLAN_PORT: u16 = 4789;
@@ -25,7 +25,7 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
         gossip: cx.this_host.address().gossip,
         underlay_mtu: underlay_mtu(cx),
         version: env!("CARGO_PKG_VERSION").into(),
-        registered: system::now(),
+        registered: cx.config.clock.now(),
         machine: Some(cx.this_host.namespace.clone()),
         credential: cx.config.credential.clone(),
         nat: nat(cx),

@@ -7,6 +7,7 @@ use model::{Endpoint, Network};
 use parking_lot::Mutex;
 
 use crate::Error;
+use crate::config::EngineConfig;
 use crate::context::Context;
 use crate::managers::bandwidth::BandwidthManager;
 use crate::managers::board::Board;
@@ -58,12 +59,14 @@ pub(crate) struct Managers {
 
 impl Managers {
     /// Creates the built-in managers, followed by `extra`.
-    pub(crate) fn new(extra: Vec<Arc<dyn Manager>>) -> Self {
+    pub(crate) fn new(config: &EngineConfig, extra: Vec<Arc<dyn Manager>>) -> Self {
+        let started = config.clock.now();
         let probe = Arc::new(ProbeManager::default());
         let board = Arc::new(Board::default());
         let host_access = Arc::new(HostAccessManager::new(Arc::clone(&probe)));
-        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&board), Arc::clone(&host_access)));
-        let dns = Arc::new(DnsManager::new(dhcp.clone()));
+        let dhcp =
+            Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&board), Arc::clone(&host_access), started));
+        let dns = Arc::new(DnsManager::new(dhcp.clone(), config.dns_grace_period));
         let exposed = Arc::new(ExposedManager::new(Arc::clone(&host_access)));
         let floating = Arc::new(FloatingManager::default());
         let guard = Arc::new(GuardManager::new(dhcp.clone()));
@@ -75,7 +78,7 @@ impl Managers {
         overlay.observe_peers(Arc::<MulticastManager>::downgrade(&multicast));
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
         let bandwidth = Arc::new(BandwidthManager::new(Arc::clone(&overlay)));
-        let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
+        let stats = Arc::new(StatsManager::new(Arc::clone(&overlay), started));
 
         let mut ordered: Vec<Arc<dyn Manager>> = vec![
             // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.

@@ -242,7 +242,7 @@ fn sample_endpoint(
     let attachment = model::Attachment { path: SANDBOX.into(), namespace, process: None, sandbox: None };
     let id = EndpointId::from_entropy(system::entropy()?);
     let name = network.name.clone();
-    let endpoint = EndpointRequest::default().into_endpoint(id, name, network, &cx.this_host, ep_iface, attachment);
+    let endpoint = EndpointRequest::default().into_endpoint(id, name, network, cx, ep_iface, attachment);
 
     let mut commands = vec![format!("# for each container (the first one is shown, in namespace {SANDBOX}):")];
     if network.settings.driver.is_overlay() {

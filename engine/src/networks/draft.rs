@@ -6,11 +6,12 @@ use ipnet::IpNet;
 use model::update::{Definition, History};
 use model::{
     Driver, ErrorCode, LinkName, Name, Network, NetworkId, NetworkSpec, Parent, ProvisionedLink, Resolved, Runtime,
-    Settings, Subject, Subnet, Vni,
+    Settings, Subject, Subnet, Timestamp, Vni,
 };
 use plan::parent;
 use plan::parent::Tenant;
 
+use crate::Error;
 use crate::networks::mistakes::ParentFacts;
 use crate::networks::{mistakes, uplink};
 use crate::records::Records;
@@ -19,7 +20,6 @@ use crate::registry::addresses::{address_space, pools};
 use crate::registry::phase::Phase;
 use crate::registry::{Registry, reference};
 use crate::schema::origin;
-use crate::{Error, system};
 
 /// A network that exists in the registry, but not yet in the store or the kernel.
 pub(crate) struct Draft {
@@ -40,6 +40,7 @@ pub(crate) struct HostFacts {
     pub(crate) facts: ParentFacts,
     pub(crate) avoid: Vec<IpNet>,
     pub(crate) ula: [u8; 5],
+    pub(crate) now: Timestamp,
 }
 
 /// Validates a network's name and parent, chooses its VNI and subnets, and adds it to `registry`. Reserves nothing on
@@ -108,7 +109,7 @@ pub(super) fn build_draft(
         in_delete: false,
         requires: Vec::new(),
         client: None,
-        created: system::now(),
+        created: host.now,
     };
     registry.add_network(&network, Phase::Creating)?;
     Ok(Draft { network, parent: resolved.parent, new_parents: host.choice.to_create, warnings, space_revision })

@@ -109,7 +109,7 @@ pub(super) fn inspect_host(
     } else {
         Vec::new()
     };
-    Ok(HostFacts { id, choice, facts, avoid, ula: system::entropy()? })
+    Ok(HostFacts { id, choice, facts, avoid, ula: system::entropy()?, now: cx.config.clock.now() })
 }
 
 /// Checks that `parent` can carry the endpoints of an existing network, and returns the interface that it stands for.

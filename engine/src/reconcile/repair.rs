@@ -409,7 +409,7 @@ mod tests {
 
     #[test]
     fn endpoint_that_is_locked_when_its_parent_returns_is_repaired_afterward() {
-        let host = TestHost::new();
+        let host = TestHost::with_threads();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let mut endpoints = [host.attach(&network, "one"), host.attach(&network, "two")];
         // Endpoints are repaired in the order of their IDs.

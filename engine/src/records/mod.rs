@@ -23,8 +23,9 @@ use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, Timestamp, Vni};
 use store::{Entry, Pending, Store};
 
+use crate::Error;
 use crate::error::outage::Outage;
-use crate::{Error, system};
+use crate::system::Clock;
 
 /// Detaches an endpoint whose lock the caller holds.
 pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;
@@ -203,9 +204,10 @@ pub(crate) fn store_health(store: &dyn Store) -> StoreState {
     StoreState::Unreachable { since, reason }
 }
 
+/// Converts `instant` for display. It measures real time, so it goes with the system's clock.
 pub(crate) fn timestamp_of(instant: Instant) -> Timestamp {
     let elapsed_ms = u64::try_from(instant.elapsed().as_millis()).unwrap_or(u64::MAX);
-    Timestamp(system::now().0.saturating_sub(elapsed_ms))
+    Timestamp(Clock::default().now().0.saturating_sub(elapsed_ms))
 }
 
 impl dyn Records {

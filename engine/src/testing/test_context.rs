@@ -68,7 +68,7 @@ impl TestContext {
             mac: Some(MacAddr::from_ipv4(address)),
         };
         let name = Name::of_endpoint(&id);
-        EndpointRequest::default().into_endpoint(id, name, network, &self.cx.this_host, interface, attachment)
+        EndpointRequest::default().into_endpoint(id, name, network, &self.cx, interface, attachment)
     }
 
     /// Adds `endpoint` to the registry and the store.

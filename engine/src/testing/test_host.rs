@@ -1,19 +1,19 @@
-//! An engine on an in-memory kernel and store. Tests reproduce races by calling the steps of background threads in a
-//! fixed order.
+//! An engine on an in-memory kernel and store. It starts no background threads unless a test asks for them, so tests
+//! reproduce races by calling the steps of those threads in a fixed order.
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
 use model::request::{ConnectRequest, EndpointSpec, Target};
 use model::view::Finding;
-use model::{Endpoint, Network, NetworkSpec};
+use model::{Endpoint, Network, NetworkSpec, Timestamp};
 use store::Store;
 use store::fake::FaultyStore;
 
-use crate::Error;
 use crate::api::Engine;
 use crate::config::EngineConfig;
 use crate::docker::create_network::RuntimeNetwork;
@@ -24,7 +24,8 @@ use crate::managers::Manager;
 use crate::managers::board::outcome::Outcome;
 use crate::managers::board::test_names::{CONFIGURATION, RECORDS};
 use crate::schema::CLAIMS;
-use crate::start::start_engine;
+use crate::system::Clock;
+use crate::{Error, start};
 
 /// Returns the keys of all address claims in `store`.
 pub(crate) fn claims(store: &dyn Store) -> Result<Vec<String>, Error> {
@@ -37,34 +38,70 @@ pub(crate) struct TestHost {
     pub(crate) kernel: Arc<FakeKernel>,
     pub(crate) store: Arc<FaultyStore>,
     run_dir: tempfile::TempDir,
+    config: EngineConfig,
+    has_threads: bool,
     /// Whether the Docker plugin is enabled after the next restart.
     pub(crate) serves_docker: bool,
 }
 
 impl TestHost {
+    /// Creates a host without background threads.
     pub(crate) fn new() -> Self {
+        Self::create(false)
+    }
+
+    /// Creates a host whose background threads run, also after a restart.
+    pub(crate) fn with_threads() -> Self {
+        Self::create(true)
+    }
+
+    fn create(has_threads: bool) -> Self {
         let kernel = Arc::new(FakeKernel::new());
         kernel.add_physical("eth0");
         kernel.add_namespace(Path::new("/proc/thread-self/ns/net"));
         let run_dir = tempfile::tempdir().unwrap();
         let store = Arc::new(FaultyStore::new(Arc::new(store::Redb::in_memory().unwrap())));
-        let engine = open(run_dir.path(), &kernel, &store, true);
-        Self { engine, kernel, store, run_dir, serves_docker: true }
+
+        let mut config = EngineConfig::new(run_dir.path());
+        config.host.vtep = Some([192, 168, 56, 11].into());
+        // Tests trigger audits explicitly, and no grace period may end because a test is slow.
+        config.audit_interval = Duration::from_hours(1);
+        config.runtime_grace_period = Duration::from_hours(1);
+        config.dns_grace_period = Duration::from_hours(1);
+        // The DHCP threads sleep until a time on the clock, so they need one that passes by itself.
+        if !has_threads {
+            config.clock = stepping_clock();
+        }
+
+        let engine = open(&config, &kernel, &store, Vec::new(), has_threads);
+        Self { engine, kernel, store, run_dir, config, has_threads, serves_docker: true }
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.config.clock.now()
+    }
+
+    /// Returns the settings for the next restart.
+    fn next_config(&self) -> EngineConfig {
+        let docker_relay_lock = (!self.serves_docker).then(|| self.run_dir.path().join("relay"));
+        EngineConfig { docker_relay_lock, ..self.config.clone() }
+    }
+
+    fn reopen(&mut self, config: &EngineConfig, extra: Vec<Arc<dyn Manager>>) {
+        self.engine = open(config, &self.kernel, &self.store, extra, self.has_threads);
     }
 
     /// Restarts the engine with the same kernel and store.
     pub(crate) fn restart(&mut self) {
         self.engine.stop();
         self.store.reset();
-        self.engine = open(self.run_dir.path(), &self.kernel, &self.store, self.serves_docker);
+        self.reopen(&self.next_config(), Vec::new());
     }
 
     /// Restarts the engine so that container runtimes have no time for their next call.
     pub(crate) fn restart_without_grace(&mut self) {
         self.engine.stop();
-        let config =
-            EngineConfig { runtime_grace_period: Duration::ZERO, ..config(self.run_dir.path(), self.serves_docker) };
-        self.engine = Engine::open(config, self.kernel.clone(), self.store.clone()).unwrap();
+        self.reopen(&EngineConfig { runtime_grace_period: Duration::ZERO, ..self.next_config() }, Vec::new());
     }
 
     /// Restarts the engine with an empty store.
@@ -85,7 +122,7 @@ impl TestHost {
     pub(crate) fn replace_store(&mut self, store: store::Redb) {
         self.engine.stop();
         self.store = Arc::new(FaultyStore::new(Arc::new(store)));
-        self.engine = open(self.run_dir.path(), &self.kernel, &self.store, self.serves_docker);
+        self.reopen(&self.next_config(), Vec::new());
     }
 
     pub(crate) fn network(&self, driver: &str, name: &str, options: &[(&str, &str)]) -> Network {
@@ -151,23 +188,29 @@ impl TestHost {
     /// Restarts the engine with an additional manager.
     pub(crate) fn add_manager(&mut self, manager: Arc<dyn Manager>) {
         self.engine.stop();
-        let config = config(self.run_dir.path(), self.serves_docker);
-        let (cx, managers) = start_engine(&config, self.kernel.clone(), self.store.clone(), vec![manager]).unwrap();
-        self.engine = Arc::new(Engine { cx, managers });
+        self.reopen(&self.next_config(), vec![manager]);
     }
 }
 
-fn open(run_dir: &Path, kernel: &Arc<FakeKernel>, store: &Arc<FaultyStore>, serves_docker: bool) -> Arc<Engine> {
-    Engine::open(config(run_dir, serves_docker), kernel.clone(), store.clone()).unwrap()
+fn open(
+    config: &EngineConfig,
+    kernel: &Arc<FakeKernel>,
+    store: &Arc<FaultyStore>,
+    extra: Vec<Arc<dyn Manager>>,
+    has_threads: bool,
+) -> Arc<Engine> {
+    let (wiring, managers) = start::load_engine(config, kernel.clone(), store.clone(), extra).unwrap();
+    let cx = Arc::clone(&wiring.cx);
+    if has_threads {
+        start::start_threads(wiring, &managers).unwrap();
+    }
+    Arc::new(Engine { cx, managers })
 }
 
-fn config(run_dir: &Path, serves_docker: bool) -> EngineConfig {
-    let docker_relay_lock = (!serves_docker).then(|| run_dir.join("relay"));
-    let mut config = EngineConfig { docker_relay_lock, ..EngineConfig::new(run_dir) };
-    // Tests trigger audits explicitly.
-    config.audit_interval = Duration::from_hours(1);
-    config.host.vtep = Some([192, 168, 56, 11].into());
-    config
+/// Returns a clock that advances by a millisecond whenever it is read, however long a test takes.
+fn stepping_clock() -> Clock {
+    let next = AtomicU64::new(Clock::default().now().0);
+    Clock::new(move || Timestamp(next.fetch_add(1, Ordering::SeqCst)))
 }
 
 impl Drop for TestHost {

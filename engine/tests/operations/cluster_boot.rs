@@ -133,7 +133,6 @@ fn docker_container_gets_its_address_without_the_store() {
         let job = start("job");
         let web = start("web");
         stop("job", job);
-        std::thread::sleep(std::time::Duration::from_millis(2));
         stop("web", web);
         // Docker must not get this address, although it was in use last.
         let podman = start_as(host, Podman, "db", None).unwrap();
@@ -233,6 +232,7 @@ fn address_moves_only_if_its_host_releases_it_or_is_removed() {
     for _ in 0..2 {
         let error = start(b, "db", Some("10.9.0.54")).unwrap_err();
         assert_error(&error, ErrorCode::AddressInUse, &["stopped container", "cluster remove --force host1"]);
+        a.end_lease();
         until!(status() == HostState::Failed);
     }
     a.stop();

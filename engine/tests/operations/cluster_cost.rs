@@ -52,6 +52,7 @@ fn audit_after_host_removal_releases_orphaned_claims() {
     let store = cluster.server.store();
     store.commit(Txn::new().put(claim, serde_json::json!({"host": "ab".repeat(32)}).to_string())).unwrap();
     b.stop();
+    b.end_lease();
     until!(a.engine().force_remove_host(&b.name).is_ok());
     until("an audit releases the claim", || {
         start_audit(a);

@@ -33,7 +33,6 @@ fn rebuilt_host_is_removed_by_name() {
         let [observer, predecessor] = &cluster.hosts[..] else { unreachable!() };
         let successor = TestHost::named("host2", number, &cluster.server);
         until!("both hosts are listed", observer.engine().hosts().len() == 3);
-        // The successor is listed before it has a lease.
         until("the error lists both IDs", || {
             observer.engine().remove_host("host2").unwrap_err().to_string().contains(old.host.short())
         });
@@ -53,6 +52,7 @@ fn rebuilt_host_is_removed_by_name() {
             store.commit(Txn::new().delete(key)).unwrap();
         }
         predecessor.stop();
+        predecessor.end_lease();
         observer.kernel.set_answering(predecessor.vtep, number == 2);
         let status = || observer.engine().hosts().into_iter().find(|host| host.id == old.host).unwrap().status;
         if !is_new_machine {

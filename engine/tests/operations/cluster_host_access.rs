@@ -134,6 +134,7 @@ fn host_removal_releases_host_access_addresses() {
     a.attach("lan", "c0").unwrap();
     b.attach("lan", "d0").unwrap();
     b.stop();
+    b.end_lease();
     let is_alive = |h: &model::view::HostView| h.name == b.name && h.status == HostState::Alive;
     until("b is missing", || !a.engine().hosts().iter().any(is_alive));
     a.engine().force_remove_host(&b.name).unwrap();
@@ -239,6 +240,7 @@ fn removed_host_is_no_longer_a_peer_of_an_overlay() {
     let cluster = overlay_with_access(3);
     let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
     b.stop();
+    b.end_lease();
     let is_alive = |h: &model::view::HostView| h.name == b.name && h.status == HostState::Alive;
     until("b is missing", || !a.engine().hosts().iter().any(is_alive));
     a.engine().force_remove_host(&b.name).unwrap();

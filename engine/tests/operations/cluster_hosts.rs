@@ -44,6 +44,7 @@ fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let connections = queries::connect(a, &[b]);
     b.disconnect_store();
+    b.end_lease();
     until!("b is unknown", status(a, b) == Some(HostState::Unknown));
     std::thread::sleep(TTL * 3);
     assert!(status(a, b) == Some(HostState::Unknown), "the daemon of b still responds");
@@ -131,8 +132,10 @@ fn silent_client_is_a_fault_only_if_it_has_containers() {
     server.attach("n", "db").unwrap();
     until!(server.is_published());
 
-    server.stop();
-    laptop.stop();
+    for host in [server, laptop] {
+        host.stop();
+        host.end_lease();
+    }
     until!(status(member, server) == Some(HostState::Failed) && status(member, laptop) == Some(HostState::Stopped));
     let found = audit(&member.engine());
     assert_eq!(Vec::from_iter(found.iter().map(|finding| &finding.name)), [&server.name]);
@@ -151,6 +154,7 @@ fn clean_shutdown_is_a_fault_only_for_hosts_that_shared_a_network() {
         engine.record_shutdown(began);
         drop(engine);
         laptop.stop();
+        laptop.end_lease();
     };
     let reports = |host: &TestHost| audit(&host.engine()).iter().any(|found| found.name == laptop.name);
 
@@ -218,7 +222,7 @@ fn hosts_get_time_to_reregister_after_outage() {
     b.disconnect_store();
     // `check` reports the outage immediately.
     assert!(audit(&a.engine()).iter().any(|found| found.code == FindingCode::StoreUnreachable));
-    until!(a.connection.stored(&format!("host/{}/", d0.host)).is_empty());
+    b.end_lease();
     assert!(a.has_peer("n", &d0));
     a.reconnect_store();
     until!(is_missing(a, b));
@@ -245,6 +249,7 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     // Stop only the daemon on b. Its container keeps running.
     a.kernel.set_answering(b.vtep, true);
     b.stop();
+    b.end_lease();
     until!("b is unknown", status(a, b) == Some(HostState::Unknown));
     let error = a.engine().remove_host(&b.name).unwrap_err();
     assert_error(&error, ErrorCode::HostActive, &["cluster remove --force"]);
@@ -275,7 +280,7 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     // Remove b again, this time while it is disconnected from the store.
     b.attach("n", "d1").unwrap();
     b.disconnect_store();
-    // Host b is listed even if it had no time to register its lease.
+    b.end_lease();
     until("b is missing", || is_missing(a, b));
     a.engine().force_remove_host(&b.name).unwrap();
     b.reconnect_store();
@@ -300,6 +305,7 @@ fn stale_removal_record_from_backup_is_ignored() {
     cluster.overlay("n", NET, &[]);
     b.attach("n", "d0").unwrap();
     b.stop();
+    b.end_lease();
     until("b is missing", || is_missing(a, b));
     a.engine().force_remove_host(&b.name).unwrap();
     let copy = cluster.server.snapshot();
@@ -491,6 +497,9 @@ fn host_removal_rotates_gossip_key_on_all_remaining_hosts() {
     removed.disconnect_store();
     offline.disconnect_store();
     stopped.stop();
+    for host in [offline, stopped, removed] {
+        host.end_lease();
+    }
     until!(is_missing(a, removed));
     assert_eq!(a.engine().gossip_key(), old, "a rejected removal must not rotate the key");
     a.engine().force_remove_host(&removed.name).unwrap();

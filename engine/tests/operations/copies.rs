@@ -30,8 +30,6 @@ fn join(fixture: &TestEngine, name: &str) -> Result<EndpointView, Error> {
 
 /// Restarts the daemon, which then has only leases from an earlier run.
 fn reboot(fixture: &mut TestEngine) {
-    // The start of a lease is known to the millisecond.
-    std::thread::sleep(std::time::Duration::from_millis(2));
     fixture.reopen();
 }
 

@@ -187,6 +187,7 @@ fn vxlan_allowlist_follows_cluster_members() {
     assert_eq!(members(), BTreeSet::from([a.vtep, b.vtep]));
     assert!(a.kernel.host_rules("trunkline-vxlan").unwrap().contains("udp dport 4789 counter drop"));
     b.stop();
+    b.end_lease();
     until!(a.engine().force_remove_host(&b.name).is_ok());
     until!(members() == BTreeSet::from([a.vtep]));
     // A host is allowed as soon as it registers, before it has an endpoint that could send.

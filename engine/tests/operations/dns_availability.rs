@@ -44,6 +44,7 @@ fn failed_host_is_avoided_across_restarts_until_it_returns() {
     let mut follower = Follower::new(observer, &remote);
     assert_eq!(follower.availability(), Availability::Ready);
     other.stop();
+    other.end_lease();
     until!(follower.availability() == Availability::HostDown);
     drop(follower);
     observer.restart();
@@ -58,15 +59,6 @@ fn failed_host_is_avoided_across_restarts_until_it_returns() {
 fn host_is_avoided_during_store_outage_only_if_it_is_silent() {
     let (cluster, remote) = Cluster::with_two_endpoints();
     let [observer, other] = &cluster.hosts[..] else { unreachable!() };
-    // On a busy machine, a short lease can be missing at the moment when the outage begins.
-    let is_registered =
-        || observer.engine().cached_hosts().iter().any(|host| !host.this && host.status == HostState::Alive);
-    other.stop();
-    until!(!is_registered());
-    *other.lease_ttl.lock().unwrap() = Duration::from_secs(600);
-    other.start();
-    until!(is_registered() && observer.has_peer("n", &remote));
-
     let connections = queries::connect(observer, &[other]);
     let state = || {
         let view = observer.engine().cached_hosts().into_iter().find(|host| !host.this).unwrap();

@@ -155,6 +155,7 @@ fn rotation_is_rejected_while_a_peer_cannot_follow() {
     // The host still responds, so its containers are running.
     h0.kernel.set_answering(h1.vtep, true);
     h1.stop();
+    h1.end_lease();
     until!(h0.engine().hosts().iter().any(|host| host.status != model::view::HostState::Alive));
     let error = h0.engine().encryption().rotate_key(false).unwrap_err();
     assert_error(&error, ErrorCode::RotationRejected, &["host2", "--force"]);

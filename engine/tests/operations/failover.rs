@@ -52,6 +52,7 @@ fn address_moves_and_returning_host_gives_it_up() {
         } else {
             old.stop()
         }
+        old.end_lease();
         await_status(new, old, HostState::Failed);
         // If the old endpoint has a dynamic IP address, only its MAC address moves.
         new.attach_as("n", "new", request(Some(IP), mac)).unwrap();
@@ -73,6 +74,7 @@ fn returning_host_keeps_address_that_is_free_again() {
     let cluster = setup("overlay", "true", request(Some(IP), None));
     let [new, old] = &cluster.hosts[..] else { unreachable!() };
     old.disconnect_store();
+    old.end_lease();
     await_status(new, old, HostState::Failed);
     // Docker requests the address before it creates the endpoint.
     let pool = SUBNET.parse().unwrap();
@@ -113,6 +115,7 @@ fn error_names_host_and_fix_while_address_cannot_move() {
         let [new, old] = &cluster.hosts[..] else { unreachable!() };
         new.kernel.set_answering(old.vtep, status == HostState::Unknown);
         old.stop();
+        old.end_lease();
         await_status(new, old, status);
         assert_error(&new.attach_as("n", "new", request(ip, mac)).unwrap_err(), code, &["host2", fix]);
         assert_eq!(cluster.records().len(), 1);

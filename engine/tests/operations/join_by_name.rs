@@ -391,6 +391,7 @@ fn last_host_removes_a_network_whose_creator_has_left() {
 
     // A creator that is only switched off still needs its network.
     creator.stop();
+    creator.end_lease();
     down(other);
     assert_eq!(stored_names(&cluster), ["app"]);
 

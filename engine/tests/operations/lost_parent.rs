@@ -86,8 +86,6 @@ fn containers_get_the_same_interfaces_back() {
             connect_docker(&fixture, "b", &sandboxes[0], "eth1", true);
         } else {
             for (network, sandbox) in [("a", "c"), ("b", "reversed"), ("b", "c"), ("a", "reversed")] {
-                // The order of endpoints is known to the millisecond.
-                std::thread::sleep(std::time::Duration::from_millis(2));
                 fixture.connect(network, sandbox, EndpointSpec::default()).unwrap();
             }
         }

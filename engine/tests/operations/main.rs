@@ -22,6 +22,7 @@ mod cluster_outage;
 mod cluster_races;
 mod cluster_random;
 mod cluster_recovery;
+mod cluster_registration;
 mod cluster_watch;
 mod cluster_watch_scope;
 mod containers;

@@ -243,8 +243,6 @@ fn dns_and_host_access_can_be_enabled_and_disabled() {
             (routes, fixture.engine.dns_listeners().len(), has_host_access(fixture.host_links()))
         };
         let keys = fixture.keys();
-        // Endpoints that are as old as the update count as users of the DNS server.
-        std::thread::sleep(std::time::Duration::from_millis(2));
         update(&fixture.engine, "opt:dns=true opt:host_access=true").unwrap();
         assert_eq!(features(), (4, 2, true));
         assert_eq!(fixture.engine.network("n").unwrap().host_addresses[0].to_string(), "10.1.0.11");

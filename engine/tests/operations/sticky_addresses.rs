@@ -304,6 +304,7 @@ fn addresses_move_with_container_to_another_host() {
     cluster.assert_claims();
     // Addresses also stay sticky when their host is removed from the cluster.
     b.stop();
+    b.end_lease();
     until("host b is no longer alive", || {
         a.engine().hosts().iter().any(|h| h.name == b.name && h.status != model::view::HostState::Alive)
     });

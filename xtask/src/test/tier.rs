@@ -62,7 +62,8 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
 
 /// The unprivileged tests that take tens of seconds each, because they are exhaustive or randomized.
 const SLOW_UNIT_TESTS: &str = "(binary(operations) & test(/^(faults|density|invalid_records|cluster_random)::/)) \
-    | test(::interrupted_update_) | test(_if_the_power_fails_after_) | binary(properties)";
+    | test(::no_field_of_any_record_) | test(::interrupted_update_) | test(_if_the_power_fails_after_) \
+    | binary(properties)";
 
 /// The tests that `--skip-slow` leaves out, as prefixes of their names. Each must match a test.
 ///

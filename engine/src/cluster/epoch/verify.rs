@@ -207,7 +207,15 @@ fn next_epoch(
         Some(cluster) => cluster,
         None => random_id()?,
     };
-    Ok(Epoch { format: store::FORMAT, cluster, number, id: random_id()?, started: system::now(), promoted, replaced })
+    Ok(Epoch {
+        format: store::FORMAT,
+        cluster,
+        number,
+        id: random_id()?,
+        started: cx.config.clock.now(),
+        promoted,
+        replaced,
+    })
 }
 
 fn random_id() -> Result<u64, store::Error> {

@@ -209,7 +209,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
     let networks = access::stored_networks(&*cx.store)?;
     let mut released = Vec::new();
     // If the host reconnects, this tombstone makes it detach its endpoints.
-    let removal = Removal { nonce: nonce()?, by: cx.this_host.name.clone(), at: system::now() };
+    let removal = Removal { nonce: nonce()?, by: cx.this_host.name.clone(), at: cx.config.clock.now() };
     let tombstone_key = schema::removed_key(id);
 
     for endpoint in all.into_iter().filter(|e| e.host == *id) {
@@ -218,7 +218,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
         let txn = schema::delete_endpoint(network, &endpoint).absent(schema::host_key(id));
         let txn = txn.put(tombstone_key.clone(), schema::json(&removal));
         // Remember the addresses, so that containers restarted on other hosts get them again.
-        let departure = hints::departure(&cx.registry.lock(), network, &endpoint, system::now());
+        let departure = hints::departure(&cx.registry.lock(), network, &endpoint, cx.config.clock.now());
         let txn = hint_record::add(txn, &network.id, departure.as_ref());
         commit_release(cx, id, name, txn)?;
         released.push(endpoint);

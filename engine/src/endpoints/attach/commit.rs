@@ -17,7 +17,7 @@ use crate::managers::probe::address_check;
 use crate::managers::set::Managers;
 use crate::records::intent::{Intent, Subject};
 use crate::registry::phase::Phase;
-use crate::{Error, endpoints, persist, schema, system};
+use crate::{Error, endpoints, persist, schema};
 
 /// Runs the managers, writes the endpoint's record and returns its new interface. A handoff has no interface yet.
 pub(super) fn commit_reservation(
@@ -72,7 +72,7 @@ fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservat
                 || (reservation.network.settings.dhcp && request.assigned.addr.is_some()),
             is_named: request.is_named,
             has_dns_servers: request.has_dns_servers,
-            since: system::now(),
+            since: cx.config.clock.now(),
         },
     )
 }

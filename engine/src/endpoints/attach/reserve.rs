@@ -59,8 +59,7 @@ pub(super) fn reserve(
     let question = Question { request: &request, assigned: workload.assigned(), has_static_mac, outage, random };
     let (ep_iface, allocation) = assign::assign(&mut registry, &network, question)?;
 
-    let mut endpoint =
-        request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
+    let mut endpoint = request.into_endpoint(id.clone(), name, &network, cx, ep_iface, workload.namespace.clone());
     endpoint.secret_labels = secret_labels;
     // A Docker container that cannot be identified may be given a stopped one's assignment as a guess, but must not get
     // an address that was requested with the `ip` option. With macvlan, `static_mac` prevents that by withholding the

@@ -25,7 +25,7 @@ use crate::managers::dhcp::lease::{HeldLease, MAX_SLEEP};
 use crate::managers::dhcp::request::{Acquired, Acquisition};
 use crate::managers::dhcp::{DhcpManager, client, hostname, identity, kept, release, routes, saved_leases, subnet};
 use crate::request::EndpointRequest;
-use crate::{Error, request, system};
+use crate::{Error, request};
 
 /// Maximum number of leases to request when the offered addresses turn out to be in use.
 const MAX_ATTEMPTS: usize = 3;
@@ -61,7 +61,7 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Op
     let client = LeaseClient { vendor_class: settings.vendor_class.clone(), ..LeaseClient::new(mac, lan.mac) };
     let timeout = Duration::from_secs(settings.timeout.into()).min(DISCOVER_TIMEOUT);
     let policy = subnet::lease_policy(&resolved.settings, &[]);
-    let mut exchange = client::new_exchange(client, Goal::Discover, policy, timeout)?;
+    let mut exchange = client::new_exchange(cx, client, Goal::Discover, policy, timeout)?;
     let outcome = client::run_exchange(cx, &lan, &mut exchange, &|| false)?;
 
     let mut silence = None;
@@ -237,8 +237,9 @@ impl DhcpManager {
 
     /// Hands the lease of a new endpoint to the renewal thread.
     pub(crate) fn schedule_renewal(&self, cx: &Context, id: &EndpointId, lease: HeldLease) {
-        let is_due_soon =
-            lease.next.is_some_and(|next| u128::from(next.0.saturating_sub(system::now().0)) <= MAX_SLEEP.as_millis());
+        let is_due_soon = lease
+            .next
+            .is_some_and(|next| u128::from(next.0.saturating_sub(cx.config.clock.now().0)) <= MAX_SLEEP.as_millis());
         let needs_thread = is_due_soon || routes::may_have_foreign_routes(&lease.lease);
         self.set_lease(id, lease);
         self.starting.lock().remove(id);
@@ -290,7 +291,7 @@ fn record_lease(
     if had_foreign_routes && routes::awaits_sandbox(cx, attachment) {
         // The container's other networks are not known yet, so routes into any network were removed. Renew early, to
         // restore those that turn out to be harmless once the interface is in its sandbox.
-        held.renew_soon(system::now());
+        held.renew_soon(cx.config.clock.now());
     }
 
     // Save the lease before using it, so that it can be released after a crash. That also keeps its subnet in use.

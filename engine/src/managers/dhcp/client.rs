@@ -25,12 +25,13 @@ pub(super) fn vendor_class(network: &Network, options: &EndpointOptions) -> Opti
 }
 
 pub(super) fn new_exchange(
+    cx: &Context,
     client: LeaseClient,
     goal: Goal,
     policy: Policy,
     timeout: Duration,
 ) -> Result<Exchange, Error> {
-    Ok(Exchange::new(client, goal, xid()?, system::now(), timeout).with_policy(policy))
+    Ok(Exchange::new(client, goal, xid()?, cx.config.clock.now(), timeout).with_policy(policy))
 }
 
 /// Runs a DHCP exchange to completion. It times out early on shutdown, or once `is_canceled` returns `true`.

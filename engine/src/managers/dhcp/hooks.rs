@@ -200,13 +200,13 @@ mod tests {
         fixture.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().respond(frame));
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
         let endpoint = fixture.endpoint(&network, 100);
-        let manager = &DhcpManager::new(Arc::default(), Arc::default(), Arc::default());
+        let manager = &DhcpManager::new(Arc::default(), Arc::default(), Arc::default(), model::Timestamp(0));
         let mut request = EndpointRequest::default();
         let lease = manager.obtain_lease(cx, "n", &endpoint.id, &mut request, &endpoint.attachment, None).unwrap();
         assert_eq!(request.ip, Some([10, 9, 0, 100].into()));
         fixture.register(&endpoint);
 
-        let restarted = DhcpManager::new(Arc::default(), Arc::default(), Arc::default());
+        let restarted = DhcpManager::new(Arc::default(), Arc::default(), Arc::default(), model::Timestamp(0));
         restarted.recover(cx).unwrap();
         assert_eq!(restarted.lease(&endpoint.id), lease);
         fixture.unregister(&endpoint);

@@ -22,7 +22,7 @@ use crate::managers::dhcp::lease_keys::LEASES6;
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::dhcp::{DhcpManager, client, hostname, lease_keys};
 use crate::schema::access;
-use crate::{Error, schema, system};
+use crate::{Error, schema};
 
 /// Timeout for a DHCPv6 exchange. It is short because the exchange blocks detaching the endpoint.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,7 +71,7 @@ impl DhcpManager {
     /// Starts a DHCPv6 pass, and returns the endpoints that it must read.
     fn start_pass6(&self, cx: &Context) -> Vec<(Network, Endpoint)> {
         // Attaches wake this thread, so most passes read only the interfaces that are new or have a lease to renew.
-        let started = system::now();
+        let started = cx.config.clock.now();
         let is_recent = |since: Timestamp| started.0.abs_diff(since.0) < FAST_POLL_PERIOD_MS;
         let is_full_pass = self.last_full_pass6.lock().is_none_or(|since| !is_recent(since));
         if is_full_pass {
@@ -87,7 +87,7 @@ impl DhcpManager {
 
     /// Returns the delay until the next DHCPv6 pass, which is short while an endpoint is new.
     fn next_pass6_delay(&self, cx: &Context) -> Duration {
-        let now = system::now();
+        let now = cx.config.clock.now();
         let registry = cx.registry.lock();
         for endpoint in registry.endpoints.values() {
             let Some(network) = registry.networks.get(&endpoint.network) else { continue };
@@ -114,10 +114,10 @@ impl DhcpManager {
         let Some(client) = self.client6(cx, network, endpoint, link) else { return Ok(true) };
         let goal = match &held {
             // Docker before 29 reveals a container's hostname only after it has started.
-            Some(held) if !held.is_due(system::now()) && held.lease.client.hostname == client.hostname => {
+            Some(held) if !held.is_due(cx.config.clock.now()) && held.lease.client.hostname == client.hostname => {
                 return Ok(true);
             }
-            Some(held) if held.is_doubted || held.lease.should_rebind(system::now()) => {
+            Some(held) if held.is_doubted || held.lease.should_rebind(cx.config.clock.now()) => {
                 v6::Goal::Rebind(held.lease.clone())
             }
             Some(held) => v6::Goal::Renew(held.lease.clone()),
@@ -126,7 +126,7 @@ impl DhcpManager {
         let Some(lan) = lan::lan_interface(cx, network) else { return Ok(true) };
 
         let [_, xid @ ..] = client::xid()?.to_be_bytes();
-        let mut exchange = v6::Exchange::new(client, goal, xid, system::now(), EXCHANGE_TIMEOUT);
+        let mut exchange = v6::Exchange::new(client, goal, xid, cx.config.clock.now(), EXCHANGE_TIMEOUT);
         match client::run_exchange(cx, &lan, &mut exchange, &|| false)? {
             v6::Outcome::Lease(lease) => {
                 save_lease6(cx, endpoint, &lease)?;
@@ -153,7 +153,7 @@ impl DhcpManager {
                 let name = endpoint.display_name();
                 tracing::info!(endpoint = %name, reason = message, "failed to obtain a DHCPv6 lease");
                 if let Some(held) = held {
-                    self.set_lease6(&endpoint.id, held.postponed(system::now()));
+                    self.set_lease6(&endpoint.id, held.postponed(cx.config.clock.now()));
                 }
                 Ok(reason.is_some())
             }
@@ -190,14 +190,14 @@ impl DhcpManager {
     /// Gives a new endpoint the unexpired lease that its client had when it stopped. The address is used even if no
     /// server confirms it (RFC 8415 section 18.2.3).
     pub(super) fn resume_lease6(&self, cx: &Context, network: &Network, endpoint: &Endpoint, lease: Lease6) {
-        if !endpoint.accepts_ra(network) || lease.expires_at() <= system::now() {
+        if !endpoint.accepts_ra(network) || lease.expires_at() <= cx.config.clock.now() {
             return;
         }
 
         if let Err(error) = save_lease6(cx, endpoint, &lease) {
             tracing::warn!(%error, "failed to resume a DHCPv6 lease");
         }
-        self.set_lease6(&endpoint.id, HeldLease6 { next: system::now(), ..HeldLease6::new(lease) });
+        self.set_lease6(&endpoint.id, HeldLease6 { next: cx.config.clock.now(), ..HeldLease6::new(lease) });
         cx.threads.signal.wake();
     }
 
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn dhcpv6_lease_is_obtained_when_router_sets_managed_flag() {
-        let mut host = TestHost::new();
+        let mut host = TestHost::with_threads();
         let mut ipv4 = fake::Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()]);
         let server = Arc::new(Mutex::new(v6::fake::Server::new(["fd00:1::9".parse().unwrap()])));
         let responder = Arc::clone(&server);
@@ -368,7 +368,7 @@ mod tests {
         until("the lease is renewed", || {
             host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
             // The engine's own thread may have sent the request, and not yet have recorded the reply.
-            let is_recorded = !host.engine.managers.dhcp.lease6(&endpoint.id).unwrap().is_due(system::now());
+            let is_recorded = !host.engine.managers.dhcp.lease6(&endpoint.id).unwrap().is_due(host.now());
             is_recorded && server.lock().unwrap().received == [MessageType::Renew]
         });
 
@@ -380,7 +380,7 @@ mod tests {
         server.lock().unwrap().pool.clear();
         until("the revoked address is removed", || {
             if let Some(held) = host.engine.managers.dhcp.lease6(&endpoint.id) {
-                host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6 { next: system::now(), ..held });
+                host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6 { next: host.now(), ..held });
             }
             host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
             host.addresses(&endpoint) == ["10.9.0.100/24"]
@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     fn dhcpv6_address_survives_recreated_parent_and_restart_without_router() {
-        let host = TestHost::new();
+        let host = TestHost::with_threads();
         let mut ipv4 = fake::Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()]);
         let server = Arc::new(Mutex::new(Some(v6::fake::Server::new(["fd00:1::9".parse().unwrap()]))));
         let responder = Arc::clone(&server);

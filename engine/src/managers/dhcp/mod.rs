@@ -88,12 +88,17 @@ struct DynamicAddresses {
 }
 
 impl DhcpManager {
-    pub(crate) fn new(probe: Arc<ProbeManager>, board: Arc<Board>, host_access: Arc<HostAccessManager>) -> Self {
+    pub(crate) fn new(
+        probe: Arc<ProbeManager>,
+        board: Arc<Board>,
+        host_access: Arc<HostAccessManager>,
+        started: Timestamp,
+    ) -> Self {
         Self {
             probe,
             board,
             host_access,
-            started: crate::system::now(),
+            started,
             endpoints: Mutex::default(),
             starting: Mutex::default(),
             advances: Mutex::default(),

@@ -15,7 +15,7 @@ use crate::interfaces::lan;
 use crate::managers::dhcp::{DhcpManager, client, kept, saved_leases};
 use crate::registry::Registry;
 use crate::request::EndpointRequest;
-use crate::{Error, schema, system};
+use crate::{Error, schema};
 
 impl DhcpManager {
     /// Ends the use of the leases of endpoint `id`, whose interfaces were removed, and releases them unless the ledger
@@ -88,7 +88,8 @@ impl DhcpManager {
             }
 
             if keys.is_empty()
-                && let Some(slot) = registry.ledger().surplus_lease(kept::is_on_lan(&registry, network), system::now())
+                && let Some(slot) =
+                    registry.ledger().surplus_lease(kept::is_on_lan(&registry, network), cx.config.clock.now())
             {
                 keys.push(slot.place.key.clone());
             }

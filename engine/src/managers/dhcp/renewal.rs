@@ -23,7 +23,7 @@ use crate::managers::dhcp::{
 };
 use crate::registry::Registry;
 use crate::schema::access;
-use crate::{Error, schema, system};
+use crate::{Error, schema};
 
 /// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
 const MAX_CONCURRENT_RENEWALS: usize = 16;
@@ -83,7 +83,7 @@ impl DhcpManager {
             }
         });
 
-        let now = system::now();
+        let now = cx.config.clock.now();
         let registry = cx.registry.lock();
         let leased = self.leased(&registry, |held| held.delay(now) < MAX_SLEEP);
         let delay = leased.iter().map(|(_, held)| held.delay(now)).min();
@@ -92,9 +92,9 @@ impl DhcpManager {
 
     /// Makes all leases due if the system clock was set back. The server's clock was not, so they would expire.
     fn follow_clock(&self, cx: &Context) {
-        let now = system::now();
+        let now = cx.config.clock.now();
         let Some((instant, time)) = self.last_pass.lock().replace((Instant::now(), now)) else { return };
-        let expected = Duration::from_millis(time.0) + instant.elapsed();
+        let expected = Duration::from_millis(time.0) + cx.config.clock.least_advance_since(instant);
         if Duration::from_millis(now.0) + CLOCK_TOLERANCE >= expected {
             return;
         }
@@ -123,14 +123,14 @@ impl DhcpManager {
             let name = hostname::of_running(cx, network, endpoint, addresses.names.best());
             if name.is_some() && name != held.hostname {
                 held.hostname = name;
-                held.next = Some(system::now());
+                held.next = Some(cx.config.clock.now());
             }
         }
     }
 
     /// Returns the most overdue endpoints of each network.
     fn due_leases(&self, cx: &Context) -> Vec<EndpointId> {
-        let now = system::now();
+        let now = cx.config.clock.now();
         let registry = cx.registry.lock();
         let mut due = self.leased(&registry, |held| held.is_due(now));
         due.retain(|(endpoint, _)| !registry.endpoints.is_changing(&endpoint.id));
@@ -192,8 +192,8 @@ impl DhcpManager {
                 tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to renew the DHCP lease");
                 // Reload the lease, because the failed attempt may have started a renumbering.
                 let mut next = self.lease(id).unwrap_or_else(|| held.clone());
-                next.problem = renewal_problem(&held, responded, error);
-                next.postpone(system::now());
+                next.problem = renewal_problem(cx, &held, responded, error);
+                next.postpone(cx.config.clock.now());
                 next
             }
         };
@@ -249,7 +249,7 @@ impl DhcpManager {
 
         let mut renewed = HeldLease::new(lease);
         if is_incomplete {
-            renewed.renew_soon(system::now());
+            renewed.renew_soon(cx.config.clock.now());
         }
         Ok(renewed)
     }
@@ -273,13 +273,13 @@ fn emit_health(cx: &Context, endpoint: &Endpoint, problem: Option<Problem>) {
 }
 
 /// Returns the problem to report after a failed renewal. A silent server is not one until the lease has expired.
-fn renewal_problem(held: &HeldLease, responded: bool, error: Error) -> Option<Problem> {
+fn renewal_problem(cx: &Context, held: &HeldLease, responded: bool, error: Error) -> Option<Problem> {
     if responded {
         return Some(Problem::new(FindingCode::DhcpRenewalFailed, error));
     }
 
     if let Some(end) = held.lease.expires_at()
-        && end <= system::now()
+        && end <= cx.config.clock.now()
     {
         let reason = format!("DHCP lease for {} expired at {end}: {error}", held.lease.address);
         return Some(Problem::new(FindingCode::DhcpLeaseExpired, reason));
@@ -326,7 +326,11 @@ pub(crate) mod tests {
 
     /// Creates a host with one DHCP endpoint, and the fake server that leased its address.
     pub(crate) fn leased() -> (TestHost, Endpoint, Arc<Mutex<Server>>) {
-        let host = TestHost::new();
+        leased_on(TestHost::new())
+    }
+
+    /// Works like [`leased`], on the given `host`.
+    pub(crate) fn leased_on(host: TestHost) -> (TestHost, Endpoint, Arc<Mutex<Server>>) {
         let pool = (100..103).map(|last| [10, 9, 0, last].into());
         let server = Arc::new(Mutex::new(Server::new("10.9.0.1/24".parse().unwrap(), pool)));
         let responder = Arc::clone(&server);
@@ -340,7 +344,7 @@ pub(crate) mod tests {
     pub(crate) fn renew_at_age(host: &TestHost, endpoint: &Endpoint, seconds: u64) -> (Lease, Option<Problem>) {
         let guard = host.engine.cx.locks.endpoint(&endpoint.id);
         let mut held = host.engine.managers.dhcp.lease(&endpoint.id).unwrap().clone();
-        held.lease.since = Timestamp(system::now().0 - seconds * 1000);
+        held.lease.since = Timestamp(host.now().0 - seconds * 1000);
         held.next = HeldLease::new(held.lease.clone()).next;
         host.engine.managers.dhcp.set_lease(&endpoint.id, held);
         drop(guard);
@@ -356,7 +360,7 @@ pub(crate) mod tests {
     #[test]
     fn lease_is_renewed_after_half_its_lifetime() {
         let (host, endpoint, server) = leased();
-        let started = system::now();
+        let started = host.now();
         assert!(renew_at_age(&host, &endpoint, 1700).0.since < started);
         assert!(renew_at_age(&host, &endpoint, 1801).0.since >= started);
         // Renewal also succeeds if the server lost its lease database, both before and after expiry.
@@ -371,8 +375,8 @@ pub(crate) mod tests {
 
     #[test]
     fn clock_that_is_set_back_by_minutes_does_not_postpone_a_renewal() {
-        let (host, endpoint, _server) = leased();
-        let started = system::now();
+        let (host, endpoint, _server) = leased_on(TestHost::with_threads());
+        let started = host.now();
         assert!(renew_at_age(&host, &endpoint, 1000).0.since < started);
 
         let before_step = (Instant::now(), Timestamp(started.0 + 600_000));
@@ -407,7 +411,7 @@ pub(crate) mod tests {
 
     #[test]
     fn new_container_name_is_sent_to_server() {
-        let (host, mut endpoint, server) = leased();
+        let (host, mut endpoint, server) = leased_on(TestHost::with_threads());
         for name in ["web", "renamed"] {
             endpoint.container.name = model::Container::field(name);
             let guard = host.engine.cx.locks.endpoint(&endpoint.id);
@@ -439,7 +443,7 @@ pub(crate) mod tests {
             has_dns_servers: false,
             is_from_ipam: false,
             is_named: false,
-            since: system::now(),
+            since: host.now(),
         };
         host.engine.cx.registry.lock().runtimes.put_handoff(handoff);
         assert!(is_reported());
@@ -459,14 +463,14 @@ pub(crate) mod tests {
         host.engine.stop();
         let network = host.engine.cx.registry.lock().networks.get(&endpoint.network).unwrap().clone();
         let mut lease = host.engine.managers.dhcp.lease(&endpoint.id).unwrap().lease.clone();
-        lease.since = Timestamp(system::now().0 - seconds * 1000);
+        lease.since = Timestamp(host.now().0 - seconds * 1000);
         saved_leases::save(&host.engine.cx, &network, &endpoint.id, &lease, None).unwrap();
         server.lock().unwrap().received.clear();
         host.restart();
         until("the lease is resumed", || {
             let held = host.engine.managers.dhcp.lease(&endpoint.id).unwrap();
             held.before.is_none()
-                && system::now().0.saturating_sub(held.lease.since.0) < u64::from(lease.renew_after) * 1000
+                && host.now().0.saturating_sub(held.lease.since.0) < u64::from(lease.renew_after) * 1000
         });
         server.lock().unwrap().received.clone()
     }
@@ -474,7 +478,7 @@ pub(crate) mod tests {
     /// The client requests its previous address without a DHCPDISCOVER (INIT-REBOOT, RFC 2131 section 3.2).
     #[test]
     fn leases_are_resumed_after_daemon_restart() {
-        let (mut host, endpoint, server) = leased();
+        let (mut host, endpoint, server) = leased_on(TestHost::with_threads());
         server.lock().unwrap().seconds = 400;
         renew_at_age(&host, &endpoint, 1801);
         assert_eq!(restart_at_lease_age(&mut host, &endpoint, &server, 140), []);

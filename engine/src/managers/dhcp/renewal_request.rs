@@ -10,11 +10,11 @@ use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
 use model::{Endpoint, LeaseClient, Network};
 
+use crate::Error;
 use crate::context::Context;
 use crate::interfaces::lan;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{acquire, client, confirmation, subnet};
-use crate::{Error, system};
 
 /// Timeout for extending a lease.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ pub(super) fn run(
 
     let address = held.lease.address.addr();
     let server = held.lease.server;
-    if held.should_rebind(system::now()) || held.problem.is_some() || held.is_unconfirmed() {
+    if held.should_rebind(cx.config.clock.now()) || held.problem.is_some() || held.is_unconfirmed() {
         return renewal.reclaim(address, server, None);
     }
 
@@ -82,7 +82,7 @@ impl Renewal<'_> {
             policy.servers = vec![server];
         }
 
-        let mut exchange = client::new_exchange(self.client.clone(), goal, policy, timeout)?;
+        let mut exchange = client::new_exchange(cx, self.client.clone(), goal, policy, timeout)?;
         let outcome = client::run_exchange(cx, &self.lan, &mut exchange, self.is_canceled)?;
         client::report_refusals(cx, network, &endpoint.id, &endpoint.display_name(), &exchange);
         Ok(Response { outcome, refusers: exchange.refusals().iter().map(|refusal| refusal.server).collect() })

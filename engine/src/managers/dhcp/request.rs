@@ -11,6 +11,7 @@ use kernel::{LanInterface, Netns};
 use ledger::{Holder, Slot};
 use model::{EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Network};
 
+use crate::Error;
 use crate::context::Context;
 use crate::interfaces::mac_filter;
 use crate::managers::board::test_names;
@@ -18,7 +19,6 @@ use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::resume::StoppedServer;
 use crate::managers::dhcp::{DhcpManager, client, kept, resume, subnet};
-use crate::{Error, system};
 
 /// The shortest `dhcp_timeout` whose expiry suggests that the server is down. dnsmasq spends three seconds on each new
 /// client, and serves one at a time.
@@ -56,7 +56,7 @@ impl Acquisition<'_> {
 
     fn ask(&self, goal: Goal, timeout: Duration) -> Result<Outcome, Error> {
         let policy = subnet::lease_policy(&self.network.settings, &self.network.subnets);
-        let mut exchange = client::new_exchange(self.client.clone(), goal, policy, timeout)?;
+        let mut exchange = client::new_exchange(self.cx, self.client.clone(), goal, policy, timeout)?;
         let outcome = client::run_exchange(self.cx, self.lan, &mut exchange, &|| self.is_canceled());
         client::report_refusals(self.cx, self.network, self.id, self.name, &exchange);
         outcome
@@ -66,7 +66,7 @@ impl Acquisition<'_> {
     fn is_renewed(&self, lease: Lease) -> Result<bool, Error> {
         let policy = subnet::lease_policy(&self.network.settings, &self.network.subnets);
         let goal = Goal::Extend(lease.address.addr());
-        let mut exchange = client::new_exchange(lease.client, goal, policy, PROOF_TIMEOUT)?;
+        let mut exchange = client::new_exchange(self.cx, lease.client, goal, policy, PROOF_TIMEOUT)?;
         let outcome = client::run_exchange(self.cx, self.lan, &mut exchange, &|| self.is_canceled())?;
         Ok(matches!(outcome, Outcome::Lease(_)))
     }
@@ -150,7 +150,7 @@ impl DhcpManager {
     ) -> Result<Option<Acquired>, Error> {
         let Acquisition { cx, network, lan, .. } = *acquisition;
         let known_silence = self.silence(&network.id);
-        let mut required_silence = resume::silence_timeout(&previous, acquisition.timeout());
+        let mut required_silence = resume::silence_timeout(acquisition.cx, &previous, acquisition.timeout());
         if is_server_stopped {
             required_silence = Duration::ZERO;
         }
@@ -253,13 +253,13 @@ impl DhcpManager {
 /// Returns the key and the lease of an address that a finished job can give back to the server.
 fn expendable_lease(cx: &Context, network: &Network) -> Option<(String, Lease)> {
     let registry = cx.registry.lock();
-    key_and_lease(registry.ledger().expendable_lease(kept::is_on_lan(&registry, network), system::now())?)
+    key_and_lease(registry.ledger().expendable_lease(kept::is_on_lan(&registry, network), cx.config.clock.now())?)
 }
 
 /// Like [`expendable_lease`], for a container that was only tried out.
 fn abandoned_lease(cx: &Context, network: &Network) -> Option<(String, Lease)> {
     let registry = cx.registry.lock();
-    key_and_lease(registry.ledger().abandoned_lease(kept::is_on_lan(&registry, network), system::now())?)
+    key_and_lease(registry.ledger().abandoned_lease(kept::is_on_lan(&registry, network), cx.config.clock.now())?)
 }
 
 fn key_and_lease(slot: &Slot) -> Option<(String, Lease)> {

@@ -16,7 +16,6 @@ use crate::interfaces::host_ip;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::request::Acquisition;
 use crate::managers::dhcp::{DhcpManager, kept, static_address, subnet};
-use crate::system;
 
 /// How long a client with a valid lease waits. A server that has forgotten the lease ignores the request for a second,
 /// and can then spend three on checking the address.
@@ -31,16 +30,16 @@ pub(crate) struct StoppedServer {
 }
 
 /// Returns whether the server still reserves the address. A clock that is behind the lease's start cannot tell.
-fn is_valid(lease: &Lease) -> bool {
-    lease.expires_at().is_none_or(|end| (lease.since..end).contains(&system::now()))
+fn is_valid(cx: &Context, lease: &Lease) -> bool {
+    lease.expires_at().is_none_or(|end| (lease.since..end).contains(&cx.config.clock.now()))
 }
 
 /// Returns how long a server must have been silent before `lease` is resumed.
 ///
 /// If the lease may have expired, another device may have its address, and only a probe can tell. A probe finds nothing
 /// while the switch port is not forwarding yet, so such a lease waits for the full `timeout`.
-pub(super) fn silence_timeout(lease: &Lease, timeout: Duration) -> Duration {
-    if is_valid(lease) { timeout.min(SHORT_TIMEOUT) } else { timeout }
+pub(super) fn silence_timeout(cx: &Context, lease: &Lease, timeout: Duration) -> Duration {
+    if is_valid(cx, lease) { timeout.min(SHORT_TIMEOUT) } else { timeout }
 }
 
 impl DhcpManager {
@@ -104,7 +103,7 @@ impl DhcpManager {
 
         for address in candidates {
             let address = Ipv4Net::new_assert(address, model.address.prefix_len());
-            let since = Timestamp(system::now().0.saturating_sub(1000));
+            let since = Timestamp(acquisition.cx.config.clock.now().0.saturating_sub(1000));
             let expired = Lease { address, since, seconds: 1, ..model.clone() };
             let reason = format!("the container started before its DHCP server, which has yet to grant it {address}");
             if let Some(held) = self.use_unconfirmed(acquisition, expired, reason) {
@@ -135,8 +134,8 @@ impl DhcpManager {
         lease.renew_after = 0;
 
         tracing::warn!(network = %network.name, "{reason}");
-        let problem = (!is_valid(&lease)).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
-        Some(HeldLease { problem, next: Some(system::now()), ..HeldLease::new(lease) })
+        let problem = (!is_valid(acquisition.cx, &lease)).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
+        Some(HeldLease { problem, next: Some(acquisition.cx.config.clock.now()), ..HeldLease::new(lease) })
     }
 
     /// Describes the endpoint or device that already uses the address of `lease`, if there is one.

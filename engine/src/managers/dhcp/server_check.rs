@@ -13,7 +13,6 @@ use crate::managers::board::outcome::{Culprit, Fault, Outcome};
 use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::{DhcpManager, client, release, resume, subnet};
-use crate::system;
 
 /// Time to wait for the response to a DHCPREQUEST, which covers one retransmission.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,14 +129,14 @@ impl DhcpManager {
     ) -> Option<bool> {
         let policy = subnet::lease_policy(&network.settings, &network.subnets);
         let goal = Goal::Extend(lease.address.addr());
-        let mut exchange = client::new_exchange(lease.client.clone(), goal, policy, REQUEST_TIMEOUT).ok()?;
+        let mut exchange = client::new_exchange(cx, lease.client.clone(), goal, policy, REQUEST_TIMEOUT).ok()?;
         let outcome = client::run_exchange(cx, lan, &mut exchange, &|| false).ok();
         client::report_refusals(cx, network, &endpoint.id, &endpoint.display_name(), &exchange);
 
         if exchange.refusals().iter().any(|refusal| refusal.server == lease.server)
             && let Some(held) = self.endpoints.lock().get_mut(&endpoint.id).and_then(|own| own.lease.as_mut())
         {
-            held.renew_soon(system::now());
+            held.renew_soon(cx.config.clock.now());
             cx.threads.signal.wake();
         }
         // The request may have revived a lease that a concurrent detach released.
@@ -165,6 +164,6 @@ pub(super) fn ask_for_offer(cx: &Context, network: &Network, lan: &LanInterface)
     let vendor_class = network.settings.dhcp_client.vendor_class.clone();
     let client = LeaseClient { vendor_class, ..LeaseClient::new(mac, lan.mac) };
     let policy = subnet::lease_policy(&network.settings, &network.subnets);
-    let mut exchange = client::new_exchange(client, Goal::Discover, policy, DISCOVER_TIMEOUT).ok()?;
+    let mut exchange = client::new_exchange(cx, client, Goal::Discover, policy, DISCOVER_TIMEOUT).ok()?;
     client::run_exchange(cx, lan, &mut exchange, &|| false).ok()
 }

@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn listener_exists_while_network_has_endpoints() {
         let fixture = TestContext::new();
-        let manager = DnsManager::new(Arc::new(NoLeases));
+        let manager = DnsManager::new(Arc::new(NoLeases), std::time::Duration::from_hours(1));
         let cx = &fixture.cx;
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dns", "true")]);
         let endpoint = fixture.endpoint(&network, 5);

@@ -36,9 +36,6 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time within which a running DNS server connects to a daemon that has just started.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
-/// How long the DNS server may take to start or reconnect before it counts as not running.
-const STARTUP_GRACE: Duration = Duration::from_secs(10);
-
 /// The DNS settings that a DHCP server gives to the devices in `subnet`.
 pub(crate) struct LeasedDns {
     pub(crate) subnet: Ipv4Net,
@@ -62,6 +59,8 @@ pub(crate) trait Leases: Send + Sync {
 /// Owns the DNS server's interfaces and tracks which records the server has.
 pub(crate) struct DnsManager {
     leases: Arc<dyn Leases>,
+    /// See [`EngineConfig::dns_grace_period`](crate::EngineConfig::dns_grace_period).
+    grace_period: Duration,
     subscribers: Mutex<Subscribers>,
     /// Notified when a subscriber confirms updates or disconnects.
     progressed: Condvar,
@@ -100,7 +99,7 @@ struct Subscribers {
 }
 
 impl DnsManager {
-    pub(crate) fn new(leases: Arc<dyn Leases>) -> Self {
+    pub(crate) fn new(leases: Arc<dyn Leases>, grace_period: Duration) -> Self {
         let subscribers = Mutex::new(Subscribers {
             count: 0,
             is_expected: false,
@@ -110,6 +109,7 @@ impl DnsManager {
         });
         Self {
             leases,
+            grace_period,
             subscribers,
             progressed: Condvar::new(),
             down_hosts: Mutex::default(),
@@ -144,7 +144,7 @@ impl DnsManager {
     /// Returns whether no DNS server is connected, or about to connect.
     fn is_stopped(&self) -> bool {
         let subscribers = self.subscribers.lock();
-        subscribers.count == 0 && subscribers.last_seen.elapsed() > STARTUP_GRACE
+        subscribers.count == 0 && subscribers.last_seen.elapsed() > self.grace_period
     }
 
     /// Returns whether `network` should have a DNS server. If DNS is enabled only by default, that depends on whether

@@ -60,7 +60,7 @@ impl DnsManager {
 
         let mut names = BTreeSet::new();
         for endpoint in cx.registry.lock().endpoints.values() {
-            let is_overdue = crate::system::now().0.saturating_sub(endpoint.created.0) > GRACE.as_millis() as u64;
+            let is_overdue = cx.config.clock.now().0.saturating_sub(endpoint.created.0) > GRACE.as_millis() as u64;
             let is_unknown = podman::is_roots(endpoint) && endpoint.container.dns_servers.is_none();
             if is_unknown && (is_overdue || self.awaited(endpoint) == Awaited::Nothing) {
                 names.insert(endpoint.display_name());

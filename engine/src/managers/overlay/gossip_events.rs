@@ -66,7 +66,7 @@ fn broadcast_endpoint(cx: &Context, endpoint: &Endpoint, action: &str) {
 
     let revision = cx.registry.lock().sync.revision;
     for address in endpoint.ep_iface.addresses() {
-        let number = cx.gossip.next_number();
+        let number = cx.gossip.next_number(cx.config.clock.now());
         let payload = format!("{action} {} {} {mac}\n{revision} {number}", address.addr(), address.netmask());
         gossip.user_event(&gossip::event_name(vtep, endpoint), payload.as_bytes());
     }

@@ -57,7 +57,7 @@ impl PolicyManager {
             changes.push(change);
         }
         let kept = old.policies.iter().filter(|policy| !edits.contains_key(&policy.name));
-        let new = old.next(kept.chain(edits.values().flatten()).cloned().collect())?;
+        let new = old.next(kept.chain(edits.values().flatten()).cloned().collect(), cx.config.clock.now())?;
 
         let before = effective(cx, &old.policies);
         let after = effective(cx, &new.policies);

@@ -3,13 +3,13 @@
 //! With a single record, any number of policies change in one transaction, and no host sees half of a change. The
 //! record keeps each policy as the user wrote it, so the same parser reads files and records.
 
-use model::ErrorCode;
+use model::{ErrorCode, Timestamp};
 use policy::{MAX_COMBINATIONS, Policy};
 use serde::{Deserialize, Serialize};
 use store::{Entry, Txn};
 
+use crate::Error;
 use crate::schema::{self, POLICY};
-use crate::{Error, system};
 
 /// The maximum size of the record, in bytes. The rest of a transaction is left for keys and the store's epoch.
 const MAX_RECORD_BYTES: usize = store::MAX_BYTES - 16 * 1024;
@@ -50,10 +50,10 @@ impl PolicyRecord {
     }
 
     /// Returns the next version, or an error if `policies` exceed a limit.
-    pub(super) fn next(&self, mut policies: Vec<Policy>) -> Result<Self, Error> {
+    pub(super) fn next(&self, mut policies: Vec<Policy>, now: Timestamp) -> Result<Self, Error> {
         policies.sort_by(|a, b| a.name.cmp(&b.name));
         // The time makes a change that follows a restore win over the version that a disconnected host still has.
-        let next = Self { generation: self.generation.saturating_add(1).max(system::now().0), policies };
+        let next = Self { generation: self.generation.saturating_add(1).max(now.0), policies };
 
         if next.to_json().len() > MAX_RECORD_BYTES {
             return Err(limit_error(&format!("take more than {} KiB", MAX_RECORD_BYTES / 1024)));

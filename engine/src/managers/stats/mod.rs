@@ -10,10 +10,10 @@ use model::traffic::{Ledger, NetworkTraffic, Sample};
 use model::{Endpoint, HostId, Network, Timestamp};
 use parking_lot::Mutex;
 
+use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
-use crate::{Error, system};
 
 /// The time after the latest sample during which detaches read the endpoint's final counters. Prometheus treats a
 /// series as stale after five minutes, so scrapes are more frequent than this.
@@ -41,10 +41,10 @@ pub(crate) struct StatsManager {
 }
 
 impl StatsManager {
-    pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
+    pub(crate) fn new(overlay: Arc<OverlayManager>, started: Timestamp) -> Self {
         Self {
             overlay,
-            started: (system::now(), Instant::now()),
+            started: (started, Instant::now()),
             latest: Mutex::default(),
             last_request: Mutex::default(),
             ledger: Mutex::default(),

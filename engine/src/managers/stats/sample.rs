@@ -17,7 +17,6 @@ use crate::interfaces::namespaces;
 use crate::managers::stats::read::Source;
 use crate::managers::stats::{StatsManager, Traffic, read};
 use crate::registry::Registry;
-use crate::system;
 
 /// A sample is reused for this multiple of the time that it took, so that a busy client cannot keep a CPU busy.
 const REUSE_FACTOR: u32 = 50;
@@ -61,7 +60,7 @@ impl StatsManager {
         }
         let sources = endpoint_sources(&cx.registry.lock(), &overlays);
 
-        let time = system::now();
+        let time = cx.config.clock.now();
         let (start_time, start_instant) = self.started;
         let uptime = start_instant.elapsed();
         let endpoints = self.record_endpoints(cx, &read::read(cx, sources));

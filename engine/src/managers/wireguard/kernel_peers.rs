@@ -6,6 +6,7 @@ use model::HostId;
 use plan::wireguard::{Device, PeerConfig, address, peer_changes};
 use store::EventKind;
 
+use crate::Error;
 use crate::context::Context;
 use crate::interfaces::host_ip;
 use crate::managers::wireguard::peer_hosts::Members;
@@ -14,7 +15,6 @@ use crate::managers::wireguard::record::HostRecord;
 use crate::registry::addresses::overlay_hosts;
 use crate::registry::change::Change;
 use crate::schema::{self, host_addresses, keys};
-use crate::{Error, system};
 
 /// Applies one registry change to `members`. Returns whether the peers must be configured again.
 pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change) -> bool {
@@ -61,7 +61,7 @@ pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change)
 pub(super) fn peer_drift(cx: &Context, members: &Members, device: &Device) -> Vec<plan::wireguard::Change> {
     let desired =
         members.peers().iter().map(|host| (IpAddr::from(address(host)), peer_config(cx, members, host))).collect();
-    peer_changes(&desired, device, system::now())
+    peer_changes(&desired, device, cx.config.clock.now())
 }
 
 fn peer_config(cx: &Context, members: &Members, host: &HostId) -> Option<PeerConfig> {

@@ -38,8 +38,8 @@ impl HostKey {
         Self { private: PrivateKey::new(secret), public, created, is_reused }
     }
 
-    pub(super) fn generate() -> Result<Self, Error> {
-        Ok(Self::new(system::entropy()?, system::now(), false))
+    pub(super) fn generate(cx: &Context) -> Result<Self, Error> {
+        Ok(Self::new(system::entropy()?, cx.config.clock.now(), false))
     }
 
     /// Reads the saved key. Returns `None` if there is none, or if the file is damaged or belongs to another host.
@@ -75,7 +75,7 @@ impl HostKey {
     }
 
     /// Returns whether the key should be replaced as soon as the peers can follow.
-    pub(super) fn is_due(&self) -> bool {
-        self.is_reused || system::now().0.abs_diff(self.created.0) > MAX_AGE_MS
+    pub(super) fn is_due(&self, cx: &Context) -> bool {
+        self.is_reused || cx.config.clock.now().0.abs_diff(self.created.0) > MAX_AGE_MS
     }
 }

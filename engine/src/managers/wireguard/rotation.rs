@@ -52,7 +52,7 @@ impl WireguardManager {
         // Traffic would stop while a write waits for a store that has just failed, so try a read first.
         cx.store.get(&record::host_key(&cx.this_host.id)).map_err(cx.records.failed("replace", "the WireGuard key"))?;
 
-        let key = HostKey::generate()?;
+        let key = HostKey::generate(cx)?;
         if let Err(error) = self.switch_and_publish(cx, &key) {
             // If this fails too, the next repair installs and publishes `previous`.
             if self.switch_key(cx, &previous).is_err() {

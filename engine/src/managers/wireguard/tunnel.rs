@@ -110,7 +110,7 @@ impl WireguardManager {
         }
         state.is_ready = true;
 
-        if key.is_due() && cx.records.outage().is_none() && self.check_peers_can_follow(cx).is_ok() {
+        if key.is_due(cx) && cx.records.outage().is_none() && self.check_peers_can_follow(cx).is_ok() {
             match self.rotate(cx, state) {
                 Ok(()) => return Ok(()),
                 Err(error) => tracing::warn!(%error, "keeping the WireGuard key for now; will retry"),
@@ -199,7 +199,7 @@ fn converge_link(cx: &Context) -> Result<WireguardLink, Error> {
 fn choose_key(cx: &Context, current: Option<HostKey>, device: &Device) -> Result<HostKey, Error> {
     let known = if current.is_some() { current } else { HostKey::load(cx)? };
     let Some(mut key) = known else {
-        let key = HostKey::generate()?;
+        let key = HostKey::generate(cx)?;
         key.save(cx)?;
         return Ok(key);
     };

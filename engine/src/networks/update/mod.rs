@@ -22,7 +22,7 @@ use crate::networks::{draft, inspect};
 use crate::registry::addresses::{learned_subnets, pools};
 use crate::registry::{pending_updates, runtime_networks};
 use crate::schema::{MAX_SHARED_OPERATIONS, access, network, origin, validate};
-use crate::{Error, request, schema, system};
+use crate::{Error, request, schema};
 
 /// The maximum number of attempts when other hosts write the record concurrently.
 const MAX_ATTEMPTS: u32 = 64;
@@ -97,7 +97,7 @@ fn try_edit(
     warnings.extend(limits::current_mtu_warnings(cx, &new));
 
     if !dry_run {
-        advance_history(&old, &mut new);
+        advance_history(cx, &old, &mut new);
         commit(cx, managers, &old, &new, &entry)?;
         let summary = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         if !changes.is_empty() {
@@ -182,10 +182,10 @@ fn placeholder_pools(old: &Network, new: &Network) -> Vec<PoolSpec> {
 }
 
 /// Records in `new` what later operations need to know about `old`.
-fn advance_history(old: &Network, new: &mut Network) {
+fn advance_history(cx: &Context, old: &Network, new: &mut Network) {
     new.history.generation = old.history.generation.saturating_add(1);
     if new.settings.dns && !old.settings.dns {
-        new.history.dns_enabled = Some(system::now());
+        new.history.dns_enabled = Some(cx.config.clock.now());
     }
     for (before, after) in old.subnets.iter().zip(&new.subnets) {
         if before.ranges != after.ranges {

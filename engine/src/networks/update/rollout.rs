@@ -19,7 +19,7 @@ use crate::managers::{overlay, sandbox_setup};
 use crate::networks::parent;
 use crate::registry::pending_updates::PendingUpdate;
 use crate::schema::access;
-use crate::{Error, persist, request, schema, system};
+use crate::{Error, persist, request, schema};
 
 /// How long Docker may take to configure an interface after moving it into a container, in milliseconds.
 const HANDOFF_SETUP_MS: u64 = 5000;
@@ -177,7 +177,7 @@ fn update_endpoint(
             // The next `Join` call reads the new settings, and corrects the MTU of an existing link.
             Stage::Reserved | Stage::Returned => return Ok(true),
             Stage::Staged => return Ok(false),
-            Stage::Live => is_final = system::now().0.abs_diff(handoff.since.0) > HANDOFF_SETUP_MS,
+            Stage::Live => is_final = cx.config.clock.now().0.abs_diff(handoff.since.0) > HANDOFF_SETUP_MS,
         }
     }
 

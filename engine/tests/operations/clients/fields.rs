@@ -36,6 +36,9 @@ spec:
 const RESERVED_ADDRESSES: [&str; 5] = ["10.9.0.1", "10.9.0.100", "10.8.0.254", "10.9.0.30", "fd00:9::1"];
 const RESERVED_MACS: [&str; 4] = ["02:42:0a:09:00:01", "02:42:0a:08:00:fe", "02:42:0a:09:00:1e", "02:42:0a:09:00:63"];
 
+/// A prime, so that the sample does not take the same value for each field.
+const SAMPLE_INTERVAL: usize = 23;
+
 struct Scene {
     cluster: Cluster,
     client: HostId,
@@ -263,6 +266,17 @@ fn recreate(old: &Entry, new: &[u8], number: usize) -> Option<Txn> {
 
 #[test]
 fn no_field_of_any_record_redirects_traffic_or_changes_a_policy() {
+    alter_fields(1);
+}
+
+/// The default tier runs this instead of the test above, which takes minutes.
+#[test]
+fn no_field_in_a_sample_redirects_traffic_or_changes_a_policy() {
+    alter_fields(SAMPLE_INTERVAL);
+}
+
+/// Tries one in every `interval` variants of each record, and more until the client has changed each kind of its own.
+fn alter_fields(interval: usize) {
     let scene = Scene::new();
     scene.check_members("the honest client");
     let values = values(&scene);
@@ -272,7 +286,12 @@ fn no_field_of_any_record_redirects_traffic_or_changes_a_policy() {
     for entry in &scene.records {
         let key = &entry.key;
         scene.attempt(&format!("deleting {key}"), &Txn::new().delete(key));
-        for (change, value) in values.variants(entry) {
+        for (number, (change, value)) in values.variants(entry).into_iter().enumerate() {
+            let is_covered = writable.contains(&kind(key)) && (created > 0 || kind(key) != "network");
+            if !number.is_multiple_of(interval) && (is_covered || scene.is_foreign(entry)) {
+                continue;
+            }
+
             let case = format!("{change} in {key}");
             if let Some(txn) = recreate(entry, &value, created) {
                 created += usize::from(scene.attempt(&format!("a new network with {case}"), &txn));

@@ -32,7 +32,6 @@ fn managed_cluster() -> Cluster {
             *host.connection.client.lock().unwrap() = Some(id(&host));
         }
         host.start();
-        until!(host.connection.stored("host/").len() == usize::from(n));
         cluster.hosts.push(host);
         cluster.await_sync();
     }

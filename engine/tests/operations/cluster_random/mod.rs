@@ -51,7 +51,11 @@ fn run_round(host: &TestHost, users: &mut [User<'_>], random: &mut Rng) {
             });
         }
         match (expects_outage, random.u8(..4)) {
-            (true, 0 | 1) => host.connection.set(Condition::Disconnected),
+            (true, 0) => host.connection.set(Condition::Disconnected),
+            (true, 1) => {
+                host.connection.set(Condition::Disconnected);
+                host.end_lease();
+            }
             (true, 2) => host.connection.lose_next_response(random.bool()),
             (_, 3) => host.connection.set(Condition::Slow(Duration::from_millis(3))),
             _ => {}

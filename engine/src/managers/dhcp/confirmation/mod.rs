@@ -15,7 +15,6 @@ use crate::context::Context;
 use crate::interfaces::{lan, mac_filter};
 use crate::managers::dhcp::watched_lan::{ParentState, WatchedLan};
 use crate::managers::dhcp::{DhcpManager, watched_lan};
-use crate::system;
 
 /// The number of tests in a row that a gateway must fail to count as silent.
 const SILENT_TESTS: u32 = 2;
@@ -113,7 +112,7 @@ impl DhcpManager {
             }
         }
 
-        let now = system::now();
+        let now = cx.config.clock.now();
         let registry = cx.registry.lock();
         let mut endpoints = self.endpoints.lock();
         for endpoint in changed.iter().flat_map(|id| registry.endpoints.on(id)) {

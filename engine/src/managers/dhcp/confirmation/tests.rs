@@ -25,7 +25,7 @@ fn router(subnet: u8) -> Server {
 
 impl Home {
     fn new() -> Self {
-        let host = TestHost::new();
+        let host = TestHost::with_threads();
         let router = Arc::new(Mutex::new(router(9)));
         let responder = Arc::clone(&router);
         host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().respond(frame));
