@@ -9,6 +9,7 @@ mod partition;
 mod power_loss;
 mod prepare;
 mod runner;
+mod slow_machine;
 mod suite;
 mod summary;
 mod targets;
@@ -23,6 +24,7 @@ use output::Tally;
 use partition::Partition;
 use prepare::Preparation;
 use runner::Runner;
+use slow_machine::SlowMachine;
 use suite::{Suite, VmTests};
 use tier::{DEFAULT_SYSTEM_TESTS, Tier};
 
@@ -63,6 +65,9 @@ pub(crate) struct Args {
     /// Run only one of N parts of the tests, so that N machines can share them
     #[arg(long, value_name = "PART/N")]
     partition: Option<Partition>,
+    /// Run only the engine's tests, and simulate a slow machine for them
+    #[arg(long, value_name = "HOW", conflicts_with_all = ["extended", "vm_kernel"])]
+    slow_machine: Option<SlowMachine>,
 }
 
 impl Args {
@@ -115,6 +120,10 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         return Err(no_tests());
     }
 
+    if let Some(how) = args.slow_machine {
+        return run_on_slow_machine(args, &targets, how);
+    }
+
     // sudo asks for its password here, while the user is still watching.
     let mut preparation = Preparation::default();
     let has_lab = preparation.has_lab();
@@ -147,6 +156,17 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let mut queues = preparation.queues(&runner, queues)?;
     let last = queues.pop().unwrap_or_default();
     Ok(summary::print(&run_queues(&runner, &queues, &last, started), &preparation.left_out))
+}
+
+/// Runs the selected tests of the engine, which need no preparation, and returns the exit code.
+fn run_on_slow_machine(args: &Args, targets: &[String], how: SlowMachine) -> Result<u8, Error> {
+    let started = Instant::now();
+    let nextest = NEXTEST.install()?;
+    let mut runner = phase("Building the tests", || Runner::new(nextest, targets, args.selection()))?;
+    runner.partition = args.partition;
+
+    let suite = how.suite(&runner.build)?;
+    Ok(summary::print(&run_queues(&runner, &[vec![suite]], &[], started), &summary::LeftOut::default()))
 }
 
 /// Runs the unit tests with Cargo, unless only nextest can make the selection. `error` says why it is missing.

@@ -140,7 +140,7 @@ pub(super) struct Suite {
 }
 
 impl Suite {
-    fn new(name: &str, kind: Kind, filter: &str) -> Self {
+    pub(super) fn new(name: &str, kind: Kind, filter: &str) -> Self {
         Self {
             name: name.to_owned(),
             kind,
@@ -169,7 +169,7 @@ impl Suite {
         Self::in_steady_vm("cluster", kernel, CLUSTER_IN_VM)
     }
 
-    fn with_env(mut self, name: &str, value: impl ToString) -> Self {
+    pub(super) fn with_env(mut self, name: &str, value: impl ToString) -> Self {
         self.env.push((name.to_owned(), value.to_string()));
         self
     }
