@@ -25,12 +25,11 @@ impl SecretLabels {
     /// Omits the values of `labels` that look secret, unless their key `is_selected` by a policy, and lists them.
     pub fn hide(labels: &mut Labels, is_selected: impl Fn(&str) -> bool) -> Self {
         labels.omit_secrets(is_selected);
-        let omitted = labels.iter().filter(|(key, value)| Labels::may_be_secret(key) && is_omitted(value));
-        Self::new(labels, omitted.map(|(key, _)| key.clone()).collect())
+        Self::new(labels, possible_secrets(labels))
     }
 
     /// Adds the labels of a `container` to `labels`, as [`Labels::with_container_labels`] does, and returns the result
-    /// with its list. This also brings an [outdated](Self::is_outdated) record up to date.
+    /// with its list.
     ///
     /// # Errors
     /// Fails if the result exceeds [`Labels::MAX_BYTES`].
@@ -40,20 +39,9 @@ impl SecretLabels {
         container: &BTreeMap<String, String>,
         is_selected: impl Fn(&str) -> bool,
     ) -> Result<(Labels, Self), Error> {
-        let mut known = labels.clone();
-        let mut secrets = self.clone();
-        if self.is_outdated(labels) {
-            // The omitted values that the container's labels do not explain were options, and those are always valid.
-            let when_hidden = Labels::default().with_container_labels(container, |_| false)?;
-            let mut kept = (**labels).clone();
-            kept.retain(|key, value| !is_omitted(value) || when_hidden.get(key) != Some(value));
-            known = kept.try_into()?;
-            secrets = Self::hide(&mut known, &is_selected);
-        }
-
-        let all = known.with_container_labels(container, is_selected)?;
-        let mut keys = secrets.0.unwrap_or_default();
-        for (key, value) in container.iter().filter(|(key, _)| !known.contains_key(*key)) {
+        let all = labels.with_container_labels(container, is_selected)?;
+        let mut keys = self.0.clone().unwrap_or_else(|| possible_secrets(labels));
+        for (key, value) in container.iter().filter(|(key, _)| !labels.contains_key(*key)) {
             let is_selectable = Labels::check(key, Labels::split_origin(value).1).is_ok();
             if is_selectable && all.get(key).is_some_and(|recorded| is_omitted(recorded)) {
                 keys.insert(key.clone());
@@ -61,11 +49,6 @@ impl SecretLabels {
         }
         let secrets = Self::new(&all, keys);
         Ok((all, secrets))
-    }
-
-    /// Returns whether a version without this list has recorded `labels`, so that they should be read again.
-    pub fn is_outdated(&self, labels: &Labels) -> bool {
-        self.is_absent() && labels.keys().any(|key| Labels::may_be_secret(key))
     }
 
     /// Returns whether there is no list.
@@ -89,6 +72,11 @@ impl SecretLabels {
     }
 }
 
+fn possible_secrets(labels: &Labels) -> BTreeSet<String> {
+    let omitted = labels.iter().filter(|(key, value)| Labels::may_be_secret(key) && is_omitted(value));
+    omitted.map(|(key, _)| key.clone()).collect()
+}
+
 fn is_omitted(value: &str) -> bool {
     Labels::split_origin(value).1 == Labels::OMITTED
 }
@@ -104,19 +92,13 @@ mod tests {
     }
 
     #[test]
-    fn record_without_a_list_is_corrected_from_the_containers_labels() {
-        let omitted = Labels::OMITTED;
-        let stored = [("a.key", omitted), ("b.key", omitted), ("option.key", omitted), ("dbPass", "image:hunter2")];
-        let stored = Labels::try_from(map(&stored)).unwrap();
-        let container = [("a.key", "orders.*"), ("b.key", SECRET), ("option.key", "x"), ("dbPass", "image:hunter2")];
-        assert!(SecretLabels::default().is_outdated(&stored));
+    fn omitted_value_in_a_record_without_a_list_stays_a_possible_secret() {
+        let stored = Labels::try_from(map(&[("a.key", Labels::OMITTED)])).unwrap();
         assert_eq!(SecretLabels::default().for_selectors(&stored), *stored);
 
-        let (labels, secrets) =
-            SecretLabels::default().add_container_labels(&stored, &map(&container), |_| false).unwrap();
-        assert_eq!(labels["dbPass"], "image:<omitted>");
-        assert_eq!(secrets.0, Some(["b.key", "dbPass", "option.key"].map(String::from).into()));
-        assert!(!secrets.is_outdated(&labels));
+        let container = map(&[("a.key", SECRET)]);
+        let (labels, secrets) = SecretLabels::default().add_container_labels(&stored, &container, |_| false).unwrap();
+        assert_eq!(secrets.for_selectors(&labels), *stored);
     }
 
     #[test]

@@ -16,10 +16,9 @@ use crate::subnet::Subnet;
 pub struct Report {
     /// All networks, and the host's own endpoints.
     pub inventory: Inventory,
-    /// The host's own services, or `None` if its version does not list them in a cluster. Such a version sends an
-    /// empty list under the name `services`, which must not be mistaken for this one.
+    /// The host's own services.
     #[serde(rename = "own_services")]
-    pub services: Option<Vec<Service>>,
+    pub services: Vec<Service>,
     /// The URLs that lead to a listener, for each of its endpoints whose listeners are known.
     pub served_urls: BTreeMap<EndpointId, Vec<String>>,
     /// The host's interfaces.

@@ -50,10 +50,7 @@ fn of_host(sources: &Sources<'_>, host: &HostView, reply: Reply<'_>, endpoints: 
         }
     };
 
-    let mut services: Vec<Service> = match &report.services {
-        Some(services) => services.clone(),
-        None => endpoints.iter().map(|endpoint| of_endpoint(endpoint, reported_state(endpoint))).collect(),
-    };
+    let mut services = report.services.clone();
     if !host.this {
         remove_foreign_references(&mut services, endpoints);
     }
@@ -69,16 +66,6 @@ fn of_endpoint(endpoint: &Endpoint, state: ServiceState) -> Service {
         url: endpoint.urls.first().cloned(),
         address: endpoint.addresses.first().map(ipnet::IpNet::addr),
         ..Service::detached(endpoint.name.clone(), state)
-    }
-}
-
-fn reported_state(endpoint: &Endpoint) -> ServiceState {
-    if endpoint.stopped {
-        ServiceState::Stopped
-    } else if endpoint.not_ready {
-        ServiceState::NotReady
-    } else {
-        ServiceState::Running
     }
 }
 

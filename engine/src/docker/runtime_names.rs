@@ -184,18 +184,13 @@ pub(crate) fn name_endpoint(
     identify(cx, managers, &id, labels, |current| Endpoint { aliases, container: container.clone(), ..current })
 }
 
-/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown or
-/// outdated. Omits pods.
+/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown. Omits pods.
 pub(crate) fn unlabeled_containers(cx: &Context) -> BTreeMap<EndpointId, Name> {
     let registry = cx.registry.lock();
     let mut unlabeled = BTreeMap::new();
     for endpoint in registry.endpoints.values() {
         let lacks_servers = dns::podman::is_podmans(endpoint) && endpoint.container.dns_servers.is_none();
-        let labels = &endpoint.options.labels;
-        // The containers of Docker are all read again whenever the daemon starts.
-        let is_outdated =
-            endpoint.owner.is_some() && !endpoint.is_docker() && endpoint.secret_labels.is_outdated(labels);
-        if (labels.contains_key(Labels::UNKNOWN) || is_outdated || lacks_servers)
+        if (endpoint.options.labels.contains_key(Labels::UNKNOWN) || lacks_servers)
             && endpoint.container.namespace.is_none()
             && let Some(container) = &endpoint.container.id
         {

@@ -23,7 +23,7 @@ fn web_server(id: u8, name: &str, host: u8) -> Endpoint {
 
 /// Returns the report of `host`, which has one service.
 fn serving(id: u8, name: &str, host: u8) -> Report {
-    Report { services: Some(vec![service(id, name)]), ..report(network("eth0", 2), vec![web_server(id, name, host)]) }
+    Report { services: vec![service(id, name)], ..report(network("eth0", 2), vec![web_server(id, name, host)]) }
 }
 
 fn rows(topology: &Topology) -> Vec<String> {
@@ -79,32 +79,15 @@ fn redacted_topology_has_only_the_serving_hosts_services() {
 }
 
 #[test]
-fn endpoints_stand_in_for_services_only_if_the_hosts_version_lists_none() {
-    let endpoints = vec![
-        Endpoint { mdns_names: vec!["films.local".into()], ..web_server(2, "media-films-1", 1) },
-        Endpoint { stopped: true, ..web_server(3, "notes", 1) },
-        Endpoint { not_ready: true, ..web_server(4, "photos", 1) },
-    ];
-    let current = Report { services: Some(Vec::new()), ..report(network("eth0", 2), endpoints) };
-    let older = serde_json::json!({"inventory": current.inventory, "services": []});
-    let older: Report = serde_json::from_str(&older.to_string()).unwrap();
-
-    assert_eq!(
-        rows(&of_reports(&[serving(1, "wiki", 0), older])),
-        [
-            "films http://films.local:8080 Running h1",
-            "notes http://10.0.0.3:8080 Stopped h1",
-            "photos http://10.0.0.4:8080 NotReady h1",
-            "wiki http://wiki.local Running h0",
-        ]
-    );
-    assert_eq!(rows(&of_reports(&[serving(1, "wiki", 0), current])), ["wiki http://wiki.local Running h0"]);
+fn endpoints_do_not_stand_in_for_services_that_their_host_omits() {
+    let other = report(network("eth0", 2), vec![web_server(2, "media-films-1", 1)]);
+    assert_eq!(rows(&of_reports(&[serving(1, "wiki", 0), other])), ["wiki http://wiki.local Running h0"]);
 }
 
 #[test]
 fn host_cannot_claim_the_service_of_another() {
     let claim = Service { host: Some(host_id(0)), ..service(1, "copy") };
-    let topology = of_reports(&[serving(1, "wiki", 0), Report { services: Some(vec![claim]), ..serving(2, "tv", 1) }]);
+    let topology = of_reports(&[serving(1, "wiki", 0), Report { services: vec![claim], ..serving(2, "tv", 1) }]);
     assert_eq!((&topology.services[0].host, &topology.services[0].endpoint), (&Some(host_id(1)), &None));
 }
 
@@ -120,7 +103,7 @@ fn url_from_another_host_must_lead_to_its_service() {
         ("example.com", "http://example.com", false),
     ] {
         let reported = Service { lan_name: Some(name.into()), url: Some(url.into()), ..service(2, "tv") };
-        let other = Report { services: Some(vec![reported]), ..serving(2, "tv", 1) };
+        let other = Report { services: vec![reported], ..serving(2, "tv", 1) };
         assert_eq!(of_reports(&[Report::default(), other]).services[0].url.is_some(), is_kept, "{url}");
     }
 }

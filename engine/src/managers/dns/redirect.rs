@@ -71,7 +71,7 @@ impl DnsManager {
 
         let forward = uses_host && !is_internal(network);
         let all = uses_host && self.upstreams.lock().contains_key(id);
-        Some(Redirect { names: network.settings.dns, forward, lease: forward && network.settings.dhcp, all })
+        Some(Redirect { names: network.settings.dns, forward, lease: false, all })
     }
 
     /// Limits the servers to which an endpoint's queries are forwarded, by the DNS server and by Docker.

@@ -24,10 +24,9 @@ pub(super) fn open(listener: &DnsListener, directory: Option<OwnedFd>) -> io::Re
 
     SockRef::from(&udp).set_mark(REDIRECT_MARK)?;
     let mut outgoing = vec![Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None)?];
-    // One socket cannot take turns between the address families. IPv4 comes last, because the DNS server that is
-    // being upgraded may keep only the last one, and hands that over to its successor.
+    // One socket cannot take turns between the address families.
     if udp.local_addr()?.is_ipv6() {
-        outgoing.insert(0, Socket::new(Domain::IPV6, Type::STREAM.nonblocking(), None)?);
+        outgoing.push(Socket::new(Domain::IPV6, Type::STREAM.nonblocking(), None)?);
     }
     for socket in &outgoing {
         socket.set_mark(REDIRECT_MARK)?;

@@ -77,7 +77,7 @@ fn stored_policy_with_an_empty_from_keeps_its_meaning() {
 }
 
 #[test]
-fn running_container_is_not_isolated_for_a_label_that_cannot_match() {
+fn restarted_container_is_not_isolated_for_a_label_that_cannot_match() {
     let lan = DualStackLan::new();
     let laptop = Sandbox::open(&lan.laptop.path()).unwrap();
     let mut node = start_older(&lan);
@@ -89,6 +89,7 @@ fn running_container_is_not_isolated_for_a_label_that_cannot_match() {
     apply(&node, &OTHER_POLICY.replace("matchNames: [other]", "matchLabels: {routing.key: orders.created.eu}"));
 
     upgrade(&mut node);
+    node.docker("restart audit");
     until!(tcp(&laptop, "192.168.1.5:22".parse().unwrap(), &container(&node, "audit"), 22).is_some());
     until!(!node.ok("endpoint ls --format json").contains("hunter2"));
 }

@@ -71,7 +71,7 @@ fn redacted(app: &App) -> Topology {
     let networks = app.engine.networks();
     let local = app.engine.local_view().networks();
     let deadline = None;
-    let services = Some(services::list(app, &local, deadline).redact());
+    let services = services::list(app, &local, deadline).redact();
     let mut stored = this.map(|host| Inventory::new(&host.id, &networks.redact())).unwrap_or_default();
     services::mark_stopped(app, &mut stored);
     if let Some(this) = this

@@ -77,7 +77,7 @@ fn build(app: &App, this: &HostView, findings: Vec<Finding>, deadline: Option<In
     let networks = app.engine.local_view().networks();
     let mut inventory = Inventory::new(&this.id, &networks);
     services::mark_stopped(app, &mut inventory);
-    let services = Some(services::list(app, &networks, deadline));
+    let services = services::list(app, &networks, deadline);
     let served_urls = services::served_urls(app, &networks);
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));

@@ -135,7 +135,7 @@ impl Journal {
 /// Returns the revision of the latest snapshot of the store at `store`, or 0 if none is known.
 pub(in crate::redb) fn saved_revision(store: &Path) -> u64 {
     let directory = super::directory(store);
-    // An intact snapshot that the journal does not know comes from a backup, or from a version without a journal.
+    // An intact snapshot that the journal does not know comes from a backup.
     if let Ok(latest) = fs::read(directory.join(super::LATEST))
         && crate::transfer::read(latest.as_slice()).is_ok()
         && state_of(&directory, &latest).is_none()
