@@ -123,6 +123,7 @@ impl Tree {
         self.write("DEBIAN/control", &control, 0o644)?;
         self.write("DEBIAN/conffiles", "/etc/trunkline/trunkline.toml\n", 0o644)?;
         self.copy(&cargo::root().join("packaging/preinst"), "DEBIAN/preinst", 0o755)?;
+        self.copy(&cargo::root().join("packaging/debian/triggers"), "DEBIAN/triggers", 0o644)?;
         for script in ["postinst", "prerm", "postrm"] {
             self.copy(&cargo::root().join("packaging/debian").join(script), &format!("DEBIAN/{script}"), 0o755)?;
         }

@@ -38,6 +38,8 @@ pub(crate) enum Need {
     NssResolve,
     /// The package with the Serf agent, for a machine to install again.
     SerfPackage,
+    /// Podman's package, for a machine to install again.
+    PodmanPackage,
     /// The current release of Docker Compose.
     Compose,
     /// The Python program podman-compose.
@@ -147,6 +149,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Caddy, &["docs::clusters::proxy_", "docs::expose::recipes_", "docs::hosts_", "docs::real_programs::"]),
     (Need::NssResolve, &["docs::"]),
     (Need::SerfPackage, &["package::gossip_"]),
+    (Need::PodmanPackage, &["package::podmans_"]),
     (Need::Compose, &["bystander::", "docs::", "lifecycle::home::"]),
     (Need::PodmanCompose, &["docs::podman::"]),
     (Need::Resolvers, &["dns::podman::resolvers::"]),
@@ -219,6 +222,7 @@ impl Need {
             Self::Caddy => rootfs::download("caddy"),
             Self::NssResolve => rootfs::download("libnss-resolve"),
             Self::SerfPackage => rootfs::download("serf"),
+            Self::PodmanPackage => rootfs::download("podman"),
             Self::Compose => conda::install_compose(),
             Self::PodmanCompose => rootfs::download("podman-compose"),
             Self::Resolvers => ["bind9", "musl-dev", "python3-aiodns"].into_iter().try_for_each(rootfs::download),

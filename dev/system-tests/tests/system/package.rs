@@ -142,6 +142,23 @@ fn upgrade_leaves_disabled_units_off() {
 }
 
 #[test]
+fn podmans_socket_survives_an_update_of_podman_unless_it_is_masked() {
+    let (_switch, host, router) = lan();
+    let fixture = PackageFixture::installed(&host, &router);
+    let state = || fixture.ok("systemctl show -P ActiveState podman.socket");
+    // dpkg runs the same scripts as for a new version.
+    let update = "dpkg -i /var/cache/lab/podman/podman_*.deb";
+
+    fixture.ok(update);
+    assert_eq!(state(), "active");
+    fixture.ok("systemctl stop podman.socket");
+    assert_eq!(state(), "inactive");
+
+    fixture.ok(&format!("systemctl mask podman.socket && {update}"));
+    assert_eq!(state(), "inactive");
+}
+
+#[test]
 fn upgrade_enables_new_units() {
     let (_switch, host, router) = lan();
     let fixture = PackageFixture::installed(&host, &router);
