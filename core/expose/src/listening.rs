@@ -1,7 +1,7 @@
 //! Prefers a published port on which the container listens.
 //!
 //! Sockets come and go while a program starts or stops, but a URL must keep its page. They therefore count only at the
-//! moment of a command, which notes the port.
+//! moment of a command, and only for a service that has no URL yet.
 
 use model::PublishedPorts;
 use model::web::WebPort;
@@ -21,17 +21,15 @@ pub(crate) fn guess(
 }
 
 impl Choices {
-    /// Notes another web port for each exposed service that does not listen on its guessed one. A service that already
-    /// has a URL keeps its port, unless its key is `named`.
-    pub(crate) fn note_listening_ports(&mut self, named: Option<&str>, containers: &[Container], lan: &Lan) {
+    /// Notes another web port for each exposed service that does not listen on its guessed one.
+    pub(crate) fn note_listening_ports(&mut self, containers: &[Container], lan: &Lan) {
         for service in plan(containers, self, lan).iter().filter(|service| service.decision == Decision::Expose) {
             let container = &service.container;
             let key = container.key();
-            let is_settled = self.urls.contains_key(&key) && named != Some(&key);
             let is_chosen = self.settings_of(container).is_ok_and(|settings| settings.port.is_some());
             let open = lan.open_ports.get(&container.id);
             let is_served = service.web.zip(open).is_some_and(|(web, open)| open.contains(&web.port));
-            if is_settled || is_chosen || is_served {
+            if self.urls.contains_key(&key) || is_chosen || is_served {
                 continue;
             }
 

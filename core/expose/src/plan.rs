@@ -28,7 +28,8 @@ pub struct Lan {
     pub addresses: BTreeSet<IpAddr>,
     /// The host's sockets. They matter only for stopped services, and for containers on the host's network.
     pub listeners: Vec<Listener>,
-    /// The TCP ports on which running containers listen, by their IDs. They are read only for a command.
+    /// The TCP ports on which containers listen once they have finished starting, by their IDs. They are read only for
+    /// a command.
     pub open_ports: BTreeMap<String, BTreeSet<u16>>,
 }
 

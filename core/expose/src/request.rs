@@ -51,7 +51,7 @@ impl Choices {
         let mut concerned = BTreeSet::new();
         if request.all {
             concerned.extend(containers.iter().map(Container::key));
-            next.note_listening_ports(None, containers, lan);
+            next.note_listening_ports(containers, lan);
         } else if request.targets.is_empty() {
             concerned.insert(next.add_port(&flags, &before, lan)?);
         }
@@ -210,7 +210,7 @@ impl Choices {
         self.excluded_ports.retain(|other, _| !covers(&key, other));
         let earlier = self.chosen.remove(&key).unwrap_or_default();
         self.chosen.insert(key.clone(), flags.clone().or(earlier));
-        self.note_listening_ports(Some(&key), containers, lan);
+        self.note_listening_ports(containers, lan);
 
         let after = plan(containers, self, lan);
         let mut members = members(&key, &after);

@@ -133,6 +133,7 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     "expose::advice::explain_names_",
     "expose::advice::silent_docker_",
     "expose::lifetime::full_pool_",
+    "expose::pages::port_that_opens_",
     "hardware::printed_command_",
     "host_access::hosts_with_and_without_",
     "idle_cost::idle_hosts_read_little_from_consul",

@@ -33,13 +33,18 @@ fn port_with_a_listener_is_preferred() {
 }
 
 #[test]
-fn url_keeps_its_port_until_the_service_is_named_again() {
-    let mut server = Server::with(&[FILMS]);
-    assert_eq!(expose(&mut server, None, &[8096]), "http://films.local 8096");
-    assert_eq!(expose(&mut server, None, &[7000]), "http://films.local 8096");
-    assert_eq!(expose(&mut server, Some("films"), &[]), "http://films.local 8096");
-    assert_eq!(expose(&mut server, Some("films"), &[7000, 8096]), "http://films.local 8096");
-    assert_eq!(expose(&mut server, Some("films"), &[7000]), "http://films.local 7000");
+fn only_the_flag_moves_a_url_to_another_port() {
+    for (first, port, later) in [(&[8096][..], 8096, 7000), (&[], 7000, 8096)] {
+        let mut server = Server::with(&[FILMS]);
+        let url = format!("http://films.local {port}");
+        assert_eq!(expose(&mut server, None, first), url);
+        for target in [None, Some("films"), Some("media")] {
+            assert_eq!(expose(&mut server, target, &[later]), url, "{target:?}");
+        }
+
+        server.run(&format!("films --port={later}")).unwrap();
+        assert_eq!(server.urls(), [format!("http://films.local {later}")]);
+    }
 }
 
 #[test]

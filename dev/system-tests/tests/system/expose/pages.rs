@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use testkit::wait_for;
+use testkit::{until, wait_for};
 
 use super::{Container, Server};
 use crate::fixtures::dual_stack::DualStackLan;
@@ -104,4 +104,17 @@ fn failed_handshakes_and_reversed_ports_are_named_on_lan() {
         let explained = output(&server, &format!("explain -4 {path}"));
         assert!(explained.contains(r#"Replace "8096:80" with "80:8096""#), "{explained}");
     }
+}
+
+#[test]
+fn port_that_opens_first_does_not_get_the_url_of_a_new_container() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.serve("wiki", "-p 8080:8080 -p 9464:9464", 9464);
+    until!(server.shell(&server.container("wiki"), "ss -Hltn").contains(":9464"));
+
+    let offer = || server.node.ok("expose --all --dry-run");
+    assert!(offer().contains("port 8080"), "{}", offer());
+    // After a minute, the closed port is evidence.
+    until!(offer().contains("port 9464"));
 }

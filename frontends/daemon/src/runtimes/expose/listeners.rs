@@ -8,9 +8,13 @@ use explain::Protocol;
 use expose::{Container, Lan, Listener, Namespace};
 use model::PortProtocol;
 use probe::path::sockets;
+use rustix::time::{ClockId, clock_gettime};
 
 /// How long a reading is used. For each, the kernel walks its whole connection table.
 const MAX_AGE: Duration = Duration::from_secs(3);
+
+/// How long a container may take to open its ports. Its metrics, for example, can be ready long before its page.
+const STARTUP_TIME: Duration = Duration::from_secs(60);
 
 /// The latest reading.
 #[derive(Debug, Default)]
@@ -75,7 +79,7 @@ impl Listeners {
     }
 }
 
-/// Returns the TCP ports on which each running container listens beyond its loopback interface, by its ID.
+/// Returns the TCP ports on which each container listens beyond its loopback interface after its startup, by its ID.
 pub(super) fn open_ports(containers: &[Container]) -> BTreeMap<String, BTreeSet<u16>> {
     let mut all = BTreeMap::new();
     // A container with a single port leaves no choice, and a sidecar lists none of its own.
@@ -85,11 +89,17 @@ pub(super) fn open_ports(containers: &[Container]) -> BTreeMap<String, BTreeSet<
         Namespace::Host => false,
     };
     for container in containers.iter().filter(has_choice) {
-        let Some(pid) = container.pid else { continue };
+        let Some(pid) = container.pid.filter(|pid| age(*pid) >= Some(STARTUP_TIME)) else { continue };
         let Ok(namespace) = kernel::Namespace::open(format!("/proc/{pid}/ns/net").as_ref(), None) else { continue };
         let Ok(mut sockets) = probe::path::liveness::tcp_listeners(&namespace) else { continue };
         sockets.retain(|bound| !bound.ip().to_canonical().is_loopback());
         all.insert(container.id.clone(), sockets.iter().map(|bound| bound.port()).collect());
     }
     all
+}
+
+/// Returns how long a process has been running.
+fn age(pid: u32) -> Option<Duration> {
+    let started = engine::process_start_time(pid).ok()?? / rustix::param::clock_ticks_per_second();
+    Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?.checked_sub(Duration::from_secs(started))
 }
