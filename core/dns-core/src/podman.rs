@@ -11,7 +11,7 @@ use model::Resolver;
 use model::dns::PodmanBridge;
 
 use crate::message::{answers, dns_name};
-use crate::scope::{Holders, Lookup, Scope};
+use crate::scope::{Lookup, Scope};
 use crate::{Client, Outcome, Query, Table, answered_addresses, outcome, reverse};
 
 /// The most names that are reserved for one client.
@@ -63,37 +63,19 @@ pub fn asks_for_address_on(query: &Query, bridges: &[PodmanBridge]) -> bool {
     bridges.iter().any(|bridge| bridge.subnet.contains(&address))
 }
 
-/// Whose containers have a short name on the client's Trunkline networks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ShortName {
-    /// The client's own project has it.
-    Own,
-    /// Only other projects have it, although the client's could have it on a bridge or on a stopped container.
-    Foreign,
-    /// No container has it.
-    Unused,
-}
-
-/// Returns `None` unless `query` may be for a short name, whose meaning depends on the project of `client`.
-pub fn short_name(query: &Query, table: &Table, client: Client<'_>) -> Option<ShortName> {
-    let name = query.name()?;
+/// Returns whether `query` may be for a short name that the project of `client` has on no Trunkline network. The answer
+/// then depends on that project's other containers, which may be stopped or on a bridge.
+pub fn depends_on_project(query: &Query, table: &Table, client: Client<'_>) -> bool {
+    let Some(name) = query.name() else { return false };
     let scope = Scope::new(table, client);
     let short = scope.without_search_domain(name).unwrap_or_else(|| container_name(name));
-    if short.contains('.') {
-        return None;
-    }
-
-    Some(match scope.holders(short) {
-        Holders { has_own: true, .. } => ShortName::Own,
-        Holders { has_foreign: true, .. } => ShortName::Foreign,
-        Holders { .. } => ShortName::Unused,
-    })
+    !short.contains('.') && !scope.holders(short).has_own
 }
 
 /// Builds the queries that ask aardvark-dns for the containers that `query` could mean. There is at least one.
 ///
 /// The first is for the name itself. aardvark-dns knows no projects, and several of them can share a bridge. If the
-/// client's own project has the name, the other queries therefore ask for the IDs of its containers.
+/// client's own project has the name, the other queries therefore ask for its containers.
 pub fn bridge_queries(query: &Query, table: &Table, client: Client<'_>) -> Option<Vec<Vec<u8>>> {
     let name = query.name().map_or(NO_CONTAINER, container_name);
     let members = Scope::new(table, client).members_called(name).iter().map(String::as_str);

@@ -24,6 +24,8 @@ pub struct Server {
 pub enum Chosen {
     /// These servers, which may be none.
     Servers(Vec<IpAddr>),
+    /// The same for a container on one of Podman's bridges, from which Podman lets it ask the host's own addresses.
+    OnBridge(Vec<IpAddr>),
     /// Whatever the runtime's own resolver at this address knows. It applies the flag itself.
     Runtime(IpAddr),
 }
@@ -47,6 +49,8 @@ pub struct Inputs<'a> {
     pub of_host: &'a [SocketAddr],
     /// Returns whether the DNS server itself has an address.
     pub is_own_address: &'a dyn Fn(IpAddr) -> bool,
+    /// Returns whether the host has an address.
+    pub is_hosts_address: &'a dyn Fn(IpAddr) -> bool,
     /// The client's endpoints, with their leases and policies. There are none if the client is unknown.
     pub endpoints: &'a [&'a DnsEndpoint],
     /// The client's `--dns` flags.
@@ -64,8 +68,9 @@ pub struct Choice {
     pub trusted: usize,
 }
 
-/// Chooses the servers for the lowercase `name`: those of `--dns` alone, or else those that are configured for the
-/// name's domain alone, or else the lease's and then the host's.
+/// Chooses the servers for the lowercase `name`. The first of these that applies is used: the servers of `--dns`, those
+/// configured for the name's domain, the lease's for its own search domains, the configured default servers, and the
+/// lease's followed by the host's.
 pub fn choose(name: &str, inputs: &Inputs<'_>) -> Choice {
     if let Some(choice) = choose_by_flag(inputs) {
         return choice;
@@ -74,13 +79,15 @@ pub fn choose(name: &str, inputs: &Inputs<'_>) -> Choice {
     let domains = inputs.configured.iter().filter_map(|server| server.domain.as_ref());
     let domain = domains.filter(|domain| domain.contains(name)).max_by_key(|domain| domain.as_str().len());
     let configured = inputs.configured.iter().filter(|server| server.domain.as_ref() == domain);
-    let mut of_host = Vec::from_iter(configured.map(|server| (server.address, Path::Host)));
+    let configured = inputs.permitted(configured.map(|server| (server.address, Path::Host)).collect(), Vec::new());
     if domain.is_some() {
-        return inputs.permitted(of_host, Vec::new());
+        return configured;
     }
-    if of_host.is_empty() {
-        of_host.extend(inputs.of_host.iter().map(|server| (*server, Path::Host)));
-    }
+
+    // A filter such as Pi-hole cannot be its own server, so it gets those that it would have without the setting.
+    let is_configured = !configured.servers.is_empty();
+    let of_host = inputs.of_host.iter().map(|server| (*server, Path::Host));
+    let defaults = if is_configured { configured.servers.clone() } else { of_host.collect() };
 
     let mut servers = Vec::new();
     let mut last_resort = Vec::new();
@@ -92,7 +99,7 @@ pub fn choose(name: &str, inputs: &Inputs<'_>) -> Choice {
             *path = Path::Host;
         }
         if is_served_by(name, lease) {
-            return inputs.permitted(leased, of_host);
+            return inputs.permitted(leased, defaults);
         }
 
         // If the container is one of the lease's servers, they could forward to each other forever.
@@ -102,7 +109,7 @@ pub fn choose(name: &str, inputs: &Inputs<'_>) -> Choice {
             servers.extend(leased);
         }
     }
-    inputs.permitted([servers, of_host, last_resort].concat(), Vec::new())
+    if is_configured { configured } else { inputs.permitted([servers, defaults, last_resort].concat(), Vec::new()) }
 }
 
 /// Returns the servers of `--dns`, or `None` if the flag leaves the choice to the usual rules.
@@ -113,7 +120,7 @@ fn choose_by_flag(inputs: &Inputs<'_>) -> Option<Choice> {
     };
     let chosen = match &inputs.chosen {
         Chosen::Runtime(resolver) => return Some(in_container(&[*resolver])),
-        Chosen::Servers(servers) => servers,
+        Chosen::Servers(servers) | Chosen::OnBridge(servers) => servers,
     };
 
     // A resolver in the container may expect the other servers in its resolv.conf, where it finds Trunkline's. It is
@@ -126,7 +133,19 @@ fn choose_by_flag(inputs: &Inputs<'_>) -> Option<Choice> {
     // Trunkline's own server stands for the usual ones, and ends the list.
     let mut servers = Vec::from_iter(chosen.iter().copied().take_while(|server| !(inputs.is_own_address)(*server)));
     servers.retain(|server| !is_inside(server) && !server.is_unspecified());
-    if servers.is_empty() { None } else { Some(inputs.permitted(inputs.inside(&servers, Path::Container), Vec::new())) }
+    if servers.is_empty() {
+        return None;
+    }
+
+    // The container's route to the host's address may lead to a network on which it cannot reach the host.
+    let mut servers = inputs.inside(&servers, Path::Container);
+    let is_isolated = inputs.endpoints.iter().flat_map(|endpoint| &endpoint.local).any(|local| local.isolated);
+    if is_isolated && matches!(inputs.chosen, Chosen::OnBridge(_)) {
+        for (_, path) in servers.iter_mut().filter(|(server, _)| (inputs.is_hosts_address)(server.ip())) {
+            *path = Path::Host;
+        }
+    }
+    Some(inputs.permitted(servers, Vec::new()))
 }
 
 impl Inputs<'_> {
@@ -176,6 +195,7 @@ mod tests {
     use super::*;
 
     const HOSTS: u8 = 1;
+    const HOST: u8 = 10;
     const CLIENT: u8 = 20;
     const TRUNKLINE: u8 = 53;
 
@@ -189,16 +209,22 @@ mod tests {
         DnsEndpoint { local: Some(LocalDnsEndpoint { lease, ..LocalDnsEndpoint::default() }), ..remote }
     }
 
-    /// Lists the last byte and the path of each server, in parentheses if its negative responses do not count.
     fn describe(name: &str, client: &DnsEndpoint, chosen: &[IpAddr], has_socket: bool) -> String {
-        let configured = [("corp", 3), ("lab.corp", 4)]
-            .map(|(domain, last)| Server { domain: domain.parse().ok(), address: (ip(last), PORT).into() });
+        describe_with(&[], name, client, Chosen::Servers(chosen.to_vec()), has_socket)
+    }
+
+    /// Lists the last byte and the path of each server, in parentheses if its negative responses do not count.
+    fn describe_with(defaults: &[u8], name: &str, client: &DnsEndpoint, chosen: Chosen, has_socket: bool) -> String {
+        let server = |domain, last| Server { domain, address: (ip(last), PORT).into() };
+        let mut configured = vec![server("corp".parse().ok(), 3), server("lab.corp".parse().ok(), 4)];
+        configured.extend(defaults.iter().map(|last| server(None, *last)));
         let inputs = Inputs {
             configured: &configured,
             of_host: &[(ip(HOSTS), PORT).into()],
             is_own_address: &|address| address == ip(TRUNKLINE),
+            is_hosts_address: &|address| address == ip(HOST),
             endpoints: &[client],
-            chosen: Chosen::Servers(chosen.to_vec()),
+            chosen,
             has_socket,
         };
         let Choice { servers, trusted } = choose(name, &inputs);
@@ -224,6 +250,42 @@ mod tests {
             ("a.lab.corp", &[9], true, "4 Host"),
         ] {
             assert_eq!(describe(name, &client(leased), &[], has_socket), expected, "{name} with {leased:?}");
+        }
+    }
+
+    #[test]
+    fn configured_servers_are_the_only_ones_unless_the_client_may_use_none() {
+        let mut restricted = client(&[9]);
+        restricted.local.as_mut().unwrap().upstreams = Some(vec![ip(9)..=ip(9)]);
+        for (defaults, name, client, expected) in [
+            (&[5, 6][..], "a.com", client(&[9]), "5 Host, 6 Host"),
+            (&[5], "a.com", client(&[]), "5 Host"),
+            (&[5], "a.com", client(&[CLIENT, 9]), "5 Host"),
+            (&[5], "a.corp", client(&[9]), "3 Host"),
+            (&[5], "nas.iot", client(&[9]), "9 ContainerOrHost, (5 Host)"),
+            (&[CLIENT, 6], "a.com", client(&[9]), "6 Host"),
+            (&[CLIENT], "a.com", client(&[9]), "9 ContainerOrHost, 1 Host"),
+            (&[CLIENT], "a.com", client(&[CLIENT]), "1 Host"),
+            (&[5], "a.com", restricted, "9 ContainerOrHost"),
+            (&[5], "a.com", DnsEndpoint { internal: true, ..client(&[9]) }, ""),
+        ] {
+            let described = describe_with(defaults, name, &client, Chosen::Servers(Vec::new()), true);
+            assert_eq!(described, expected, "{name} with {defaults:?}");
+        }
+        assert_eq!(describe_with(&[5], "a.com", &client(&[9]), Chosen::Servers(vec![ip(2)]), true), "2 Container");
+    }
+
+    #[test]
+    fn host_asks_itself_only_for_a_container_on_a_bridge_that_lacks_host_access() {
+        let servers = vec![ip(HOST), ip(2)];
+        for (chosen, isolated, expected) in [
+            (Chosen::OnBridge(servers.clone()), true, "10 Host, 2 Container"),
+            (Chosen::OnBridge(servers.clone()), false, "10 Container, 2 Container"),
+            (Chosen::Servers(servers), true, "10 Container, 2 Container"),
+        ] {
+            let mut client = client(&[9]);
+            client.local.as_mut().unwrap().isolated = isolated;
+            assert_eq!(describe_with(&[], "a.com", &client, chosen, true), expected);
         }
     }
 

@@ -183,7 +183,7 @@ pub struct LocalDnsEndpoint {
 }
 
 /// The short names of a Compose project's containers on one host, in lowercase, each with the containers that have it.
-/// A container stands under its own name with that name, and under its aliases with its short ID.
+/// A container stands under its own name with that name, and under its aliases with its short ID too.
 pub type ProjectNames = BTreeMap<String, Vec<String>>;
 
 /// What the daemon is still asking Podman about a container, from the least to the most.
@@ -217,7 +217,8 @@ pub struct Redirect {
     pub names: bool,
     /// Whether it forwards public names. Docker does if the container has `--dns`, or the network is internal.
     pub forward: bool,
-    /// Whether the network uses DHCP. An older DNS server requires this field until an upgrade has restarted it.
+    /// Always false. Until an upgrade has restarted it, the released DNS server discards endpoints without this field.
+    #[serde(default)]
     pub lease: bool,
     /// Whether it takes all queries, because Docker would forward them from the host, where no policy applies.
     #[serde(default)]

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
+use model::dns::PODMAN_NAMESPACES;
 use model::{Container, ErrorCode, Ipv6Sysctl, Ipv6Sysctls, LinkName, Name, Runtime};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,9 @@ use crate::interfaces::podman_files::{self, NETWORK_CONFIG_DIR, read_json};
 
 const STORAGE_CONFIG: &str = "/etc/containers/storage.conf";
 const DEFAULT_STORAGE_ROOT: &str = "/var/lib/containers/storage";
+const DEFAULT_RUN_ROOT: &str = "/run/containers/storage";
+/// How long a change counts as being in progress, because Podman writes its files before it lists the container.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The time in which Podman attaches a container with a user namespace, after it has written the configuration.
 const CREATION_TIME: Duration = Duration::from_secs(10);
 /// The programs that hold a pod's namespaces.
@@ -115,11 +119,26 @@ pub fn podman_has_net_admin(id: &Name) -> Option<bool> {
     Some(bounding.is_some_and(|capabilities| capabilities.iter().any(|name| name == "CAP_NET_ADMIN")))
 }
 
-/// Returns a time that changes whenever root's Podman creates, renames or removes a container.
-pub fn podman_containers_modified() -> Option<SystemTime> {
-    let directories = fs::read_dir(storage_root()).ok()?.flatten();
-    let of_containers = directories.filter(|entry| entry.file_name().to_string_lossy().ends_with("-containers"));
-    of_containers.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()
+/// Notices that root's Podman creates, starts, renames or removes a container, without starting its service.
+#[derive(Debug, Default)]
+pub struct PodmanFiles {
+    /// The files' latest times of modification, and when those were first seen.
+    latest: Option<(Vec<SystemTime>, Instant)>,
+}
+
+impl PodmanFiles {
+    /// Returns whether the files have changed just now, or since the previous call.
+    pub fn are_changing(&mut self) -> bool {
+        // Podman's configuration can move its two roots, but not the namespaces.
+        let roots = [storage_root(), DEFAULT_RUN_ROOT.into()].into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let of_containers = roots.filter(|entry| entry.file_name().to_string_lossy().ends_with("-containers"));
+        let directories = of_containers.map(|entry| entry.path()).chain([PODMAN_NAMESPACES.into()]);
+        let modified = Vec::from_iter(directories.filter_map(|path| path.metadata().ok()?.modified().ok()));
+
+        self.latest.take_if(|(seen, _)| *seen != modified);
+        let (_, since) = self.latest.get_or_insert_with(|| (modified, Instant::now()));
+        since.elapsed() < SETTLE_TIME
+    }
 }
 
 /// Returns the IPv6 sysctls that root's Podman container `id` has configured for its interface `link`, if it has run.

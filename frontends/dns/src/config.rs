@@ -19,7 +19,7 @@ pub struct Flags {
     )]
     pub domain: Domain,
     /// Upstream DNS servers, separated by commas. Prefix a server with `DOMAIN=` to use it only for that domain
-    /// [default: the servers in `/etc/resolv.conf`]
+    /// [default: the servers in the container's DHCP lease, and then those in `/etc/resolv.conf`]
     #[arg(
         long,
         env = "TRUNKLINE_DNS_SERVER",

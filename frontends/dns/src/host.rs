@@ -1,6 +1,6 @@
-//! Reads the settings of the host's resolver.
+//! Reads the settings of the host's resolver, and recognizes the host's addresses.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl HostResolver {
         Self::new(&ResolvConf::parse(&std::fs::read(ResolvConf::PATH).unwrap_or_default()))
     }
 
-    fn new(config: &ResolvConf) -> Self {
+    pub(crate) fn new(config: &ResolvConf) -> Self {
         let mut servers: Vec<SocketAddr> = config.addresses().filter_map(socket_address).collect();
         if servers.is_empty() {
             servers.push((Ipv4Addr::LOCALHOST, PORT).into());
@@ -38,6 +38,16 @@ impl HostResolver {
             tcp: config.options.iter().any(|option| option == "use-vc"),
         }
     }
+}
+
+/// Returns whether `address` is one of the host's. No packet is sent.
+///
+/// With `ip_nonlocal_bind`, any address can be bound. IPv4 still refuses to route from a foreign one, and IPv6 chooses
+/// the destination as the source only if the host has it (RFC 6724 section 5).
+pub(crate) fn has_address(address: IpAddr) -> bool {
+    let source = if address.is_ipv4() { address } else { Ipv6Addr::UNSPECIFIED.into() };
+    let Ok(socket) = UdpSocket::bind((source, 0)) else { return false };
+    socket.connect((address, PORT)).is_ok() && socket.local_addr().is_ok_and(|local| local.ip() == address)
 }
 
 /// Resolves the zone ID of a link-local server (RFC 4007 section 11). Returns `None` if its interface does not exist.

@@ -225,7 +225,7 @@ impl Container {
         let chosen = match self.chosen_servers(&request.podman_id).await {
             // On a bridge, Podman takes a loopback address for the host's.
             Some(servers) if may_use_aardvark && servers.iter().any(IpAddr::is_loopback) => aardvark,
-            Some(servers) => Chosen::Servers(servers),
+            Some(servers) => Chosen::OnBridge(servers),
             // aardvark-dns respects the user's choice, even if this server could not find out what it is.
             None if may_use_aardvark => aardvark,
             None => flags(service, listener, *from),

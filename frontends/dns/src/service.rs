@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use dns_core::upstream::{self, Choice, Chosen, Inputs, Path, Server};
 use dns_core::{Client, DockerDirectory, Domain, Overrides, Query, Reply, Table};
+use model::ResolvConf;
 use model::dns::{DnsEndpoint, DnsListener};
 use model::traffic::dns::Report;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -190,7 +191,9 @@ impl Service {
 
     /// Selects the servers for a query from a client whose `--dns` flags are `chosen`.
     pub(crate) fn plan(&self, query: &Query, listener: &DnsListener, from: IpAddr, chosen: Chosen) -> Plan {
-        let host = HostResolver::read();
+        // A runtime's resolver tries its own servers in turn, and takes its time whatever the host's timeout is.
+        let is_runtimes = matches!(chosen, Chosen::Runtime(_));
+        let host = if is_runtimes { HostResolver::new(&ResolvConf::default()) } else { HostResolver::read() };
         let table = self.table();
         let own = own_endpoints(&table, listener, from);
         let namespace = match listener.sandbox {
@@ -222,6 +225,7 @@ impl Service {
             configured: &self.configured,
             of_host: &host.servers,
             is_own_address: &|address| self.listeners.has_address(address),
+            is_hosts_address: &crate::host::has_address,
             endpoints: own,
             chosen,
             has_socket,

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use dns_core::podman::{self, ShortName};
-use dns_core::{Outcome, Query, Reply, outcome};
+use dns_core::{Outcome, Query, Reply, outcome, podman};
 use model::EndpointId;
 use model::dns::{Awaited, DnsListener};
 use parking_lot::Mutex;
@@ -13,11 +12,8 @@ use tokio::time::sleep;
 
 use crate::service::{self, Service};
 
-/// How long a container waits for its flags and labels. Resolvers give up or ask again after five seconds.
-const FLAGS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long a name waits that would lead to another project. Podman lists no project while a member is starting.
-const FOREIGN_NAME_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a container waits for Podman in total. Resolvers give up or ask again after five seconds.
+const MAX_WAIT: Duration = Duration::from_secs(3);
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -37,27 +33,22 @@ pub(crate) fn deadline(service: &Service, query: &Query, listener: &DnsListener,
     }
 
     let client = service::client(&table, listener, from);
-    let short_name = || podman::short_name(query, &table, client);
     // A policy refuses the public names of a container whose labels are unknown.
     let is_public = || match dns_core::reply(&table, &service.domain, query, client) {
         Reply::Forward(_) => true,
         Reply::Answer(answer) => outcome(&answer) == Outcome::Failure,
         Reply::Drop => false,
     };
-    let max_wait = match awaited {
-        Awaited::Flags if short_name().is_some() || is_public() => FLAGS_TIMEOUT,
-        Awaited::ProjectNames => match short_name()? {
-            ShortName::Own => return None,
-            ShortName::Foreign => FOREIGN_NAME_TIMEOUT,
-            ShortName::Unused => FLAGS_TIMEOUT,
-        },
+    match awaited {
+        Awaited::Flags | Awaited::ProjectNames if podman::depends_on_project(query, &table, client) => {}
+        Awaited::Flags if is_public() => {}
         _ => return None,
-    };
+    }
 
     let now = Instant::now();
     let mut first_queries = service.first_queries.0.lock();
     first_queries.retain(|id, _| table.contains(id));
-    let deadline = *first_queries.entry(table.inside(namespace).next()?.id.clone()).or_insert(now) + max_wait;
+    let deadline = *first_queries.entry(table.inside(namespace).next()?.id.clone()).or_insert(now) + MAX_WAIT;
     (now < deadline).then_some(deadline)
 }
 

@@ -190,7 +190,8 @@ finding_codes! {
             "A container's lookups do not reach the DNS server, so only Docker's or Podman's own server answers them.",
             "Check that `nft` is installed, and restart the `trunkline-dns` service.";
         DnsServersDisagree = "dns_servers_disagree",
-            "A Podman container has a DNS server that does not know the names on all of the container's networks.",
+            "A Podman container has a DNS server that bypasses its `--dns` flag, or that does not know the names on \
+             all of the container's networks.",
             "Enable `dns` on the network, and undo any `--dns-add`. With `--dns`, use only bridges that have DNS. A \
              rootless container needs a pod, not a bridge.",
             severity: Warning,

@@ -222,6 +222,24 @@ fn public_names_resolve_if_a_policy_allows_only_the_internet() {
 }
 
 #[test]
+fn docker_has_time_for_the_second_chosen_server_whatever_the_hosts_timeout() {
+    let (_switch, host, router) = lan();
+    host.add_address("eth0", "192.168.1.10/24").unwrap();
+    host.configure("resolv.conf", "nameserver 192.168.1.2\noptions timeout:1").unwrap();
+    let _servers = [(2, Behavior::Silent), (3, Behavior::Normal)].map(|(number, behavior)| {
+        router.add_address("eth0", &format!("192.168.1.{number}/24")).unwrap();
+        Upstream::start(&router, &format!("192.168.1.{number}"), number, behavior)
+    });
+    let node = DockerHost::start(&host);
+    let _server = DnsServer::start(&node.daemon, &[]).unwrap();
+    node.docker(OVERLAY);
+
+    let app = Inside::start(&node, "--net app --dns 192.168.1.2 --dns 192.168.1.3", "app");
+    app.expect("app.app.internal", &node.docker("inspect -f {{.NetworkSettings.Networks.app.IPAddress}} app"));
+    assert_eq!(app.dig(&format!("+time=30 {WWW}")), "203.0.113.3");
+}
+
+#[test]
 fn redirect_works_with_the_rules_for_a_user_namespace() {
     let rules = plan::nft::docker_dns::container(false).fallback.unwrap();
     let (_switch, host, _router) = lan();

@@ -17,6 +17,7 @@ use serde_json::Value;
 use crate::runtimes::docker::objects::{
     ContainerDetails, ContainerSummary, Event, ImageDetails, Info, NetworkDetails, NetworkSummary,
 };
+use crate::runtimes::docker::open_requests;
 use crate::runtimes::docker::socket::{Permit, Socket};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +29,6 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long an inspection must remain unanswered, while other requests are not, to show that its container is locked.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
-const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
 /// The URL-encoded filter `{"type":["container","network"],"event":["create","connect",...]}`.
 pub(super) const EVENTS: &str = "/events?filters=%7B%22type%22:%5B%22container%22,%22network%22%5D,\
@@ -196,7 +196,12 @@ impl Client {
     /// Fails if the runtime does not respond in time, or refuses.
     pub fn connect(&self, network: &str, request: &Value) -> io::Result<()> {
         let path = format!("/networks/{network}/connect");
-        self.exchange_within(self.timeout.max(CONNECT_TIMEOUT), &Method::POST, &path, request.to_string().as_bytes())?;
+        self.socket.exchange(
+            self.timeout.max(CONNECT_TIMEOUT),
+            &Method::POST,
+            &path,
+            request.to_string().as_bytes(),
+        )?;
         Ok(())
     }
 
@@ -251,21 +256,18 @@ impl Client {
     /// # Errors
     /// Fails if the runtime does not respond in time, returns an error, or sends invalid JSON.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
-        Ok(serde_json::from_slice(&self.exchange(&Method::GET, path, &[])?)?)
+        // No container's lock holds up a request for an image, and many containers can need the same one at once.
+        let body = if self.socket.runtime == Runtime::Podman && !path.starts_with("/images/") {
+            open_requests::get(&self.socket, path, self.timeout)?
+        } else {
+            self.exchange(&Method::GET, path, &[])?
+        };
+        Ok(serde_json::from_slice(&body)?)
     }
 
     /// Sends a request and returns the body of the response. Status 404 is an error of the kind `NotFound`.
     pub fn exchange(&self, method: &Method, path: &str, body: &[u8]) -> io::Result<Vec<u8>> {
-        self.exchange_within(self.timeout, method, path, body)
-    }
-
-    fn exchange_within(&self, timeout: Duration, method: &Method, path: &str, body: &[u8]) -> io::Result<Vec<u8>> {
-        let stream = self.socket.connect()?;
-        stream.set_read_timeout(Some(timeout))?;
-
-        let mut response = Vec::new();
-        api::request(stream, method, path, body)?.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
-        Ok(response)
+        self.socket.exchange(self.timeout, method, path, body)
     }
 
     fn track<T>(&self, result: io::Result<T>) -> io::Result<T> {

@@ -12,6 +12,7 @@ use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use engine::PodmanFiles;
 use expose::{Container, Namespace};
 use model::Runtime;
 
@@ -30,6 +31,7 @@ pub(crate) struct Inventory {
     client: Client,
     inherited_labels: InheritedLabels,
     subscription: Option<Subscription>,
+    podman_files: PodmanFiles,
     /// When the last subscription ended, and the Docker processes that it was made with.
     ended: Option<(Instant, Vec<u32>)>,
     should_list: bool,
@@ -63,6 +65,7 @@ impl Inventory {
             client: Client::with_timeout(runtime, socket, timeout),
             inherited_labels: InheritedLabels::of_runtime(runtime, state_dir),
             subscription: None,
+            podman_files: PodmanFiles::default(),
             ended: None,
             should_list: false,
             is_listed: false,
@@ -103,6 +106,14 @@ impl Inventory {
     /// Catches up with the runtime, and has the calling thread unparked by its next event. After an error, the next
     /// call continues with what remains.
     pub(crate) fn follow(&mut self) -> io::Result<()> {
+        // A subscription keeps Podman's service running, so its files are watched instead while it has no containers.
+        let is_empty = self.is_listed && self.containers.is_empty() && self.queued.is_empty();
+        if self.runtime == Runtime::Podman && !self.podman_files.are_changing() && is_empty {
+            self.subscription = None;
+            return Ok(());
+        }
+
+        self.is_listed &= self.subscription.is_some();
         if self.subscription.is_none() && self.is_running() && !self.may_be_exiting() {
             self.subscribe(thread::current())?;
         }

@@ -14,6 +14,7 @@ mod lost;
 pub(crate) mod names;
 mod notes;
 pub(crate) mod objects;
+mod open_requests;
 pub(crate) mod podman;
 mod podman_projects;
 mod recreate;

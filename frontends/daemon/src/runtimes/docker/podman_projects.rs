@@ -3,14 +3,15 @@
 //! Following Podman's events would keep its service running forever. A project is instead listed when one of its
 //! containers has started, and again when Podman's files show that the set of containers has changed.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::thread::{self, Builder, JoinHandle, ScopedJoinHandle};
+use std::time::Duration;
 
-use engine::Engine;
+use engine::{Engine, PodmanFiles};
 use model::compose::Member;
 use model::dns::ProjectNames;
 use model::{Container, compose};
@@ -20,55 +21,61 @@ use crate::runtimes::docker::objects::ContainerSummary;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long to keep listing after a change, because Podman writes its files before it lists the container.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
-
 /// The most bytes of names for one project, which must fit into the record of an endpoint.
 const MAX_BYTES: usize = 8 << 10;
 
 /// Starts a thread that is woken when containers have been `described`, and that stops when the sender is dropped.
 pub(super) fn start(engine: Arc<Engine>, client: Client, described: Receiver<()>) -> io::Result<JoinHandle<()>> {
-    thread::Builder::new().name("podman-projects".into()).spawn(move || watch(&engine, &client, &described))
+    Builder::new().name("podman-projects".into()).spawn(move || watch(&engine, &client, &described))
 }
 
+/// Lists each project in a thread of its own, because Podman holds a list back while any member is locked.
 fn watch(engine: &Engine, client: &Client, described: &Receiver<()>) {
-    let mut seen = None;
-    let mut settled = Instant::now() + SETTLE_TIME;
-    loop {
-        let mut members = engine.runtimes().podman_project_members();
-        let pause = if members.is_empty() { Duration::MAX } else { POLL_INTERVAL };
-        let modified = engine::podman_containers_modified();
-        if std::mem::replace(&mut seen, modified) != modified {
-            settled = Instant::now() + SETTLE_TIME;
-        }
-        // The queries of a container without its project's names are waiting, so it comes first.
-        members.sort_by_key(|(_, _, is_known)| *is_known);
-        members.retain(|(_, _, is_known)| !is_known || Instant::now() < settled);
-
-        let mut listed = BTreeMap::new();
-        for (project, endpoint, is_known) in members {
-            let result = listed.entry(project).or_insert_with_key(|project| list(client, project));
-            if let Err(error) = result {
-                tracing::debug!(%error, "failed to list a project of Podman; will retry");
-                settled = Instant::now() + SETTLE_TIME;
-                // Without a response, the other projects would only delay a shutdown.
-                if error.kind() == ErrorKind::WouldBlock {
-                    break;
+    let mut files = PodmanFiles::default();
+    let mut outdated = BTreeSet::new();
+    thread::scope(|scope| {
+        let mut threads: BTreeMap<String, ScopedJoinHandle<'_, io::Result<()>>> = BTreeMap::new();
+        loop {
+            for (project, thread) in threads.extract_if(.., |_, thread| thread.is_finished()) {
+                if let Ok(Err(error)) = thread.join() {
+                    tracing::debug!(project, %error, "failed to list a project of Podman; will retry");
+                    outdated.insert(project);
                 }
             }
-            // Without the API, earlier names stay reserved, and an empty list ends the wait for the first ones.
-            if (result.is_ok() || !is_known)
-                && let Err(error) =
-                    engine.runtimes().record_project_names(&endpoint, result.as_ref().cloned().unwrap_or_default())
-            {
-                tracing::debug!(%error, "failed to record the names in a project of Podman");
+
+            let members = engine.runtimes().podman_project_members();
+            let pause = if members.is_empty() { Duration::MAX } else { POLL_INTERVAL };
+            let is_changing = files.are_changing();
+            outdated.extend(members.into_iter().filter(|(.., is_known)| is_changing || !is_known).map(|it| it.0));
+
+            for project in outdated.clone() {
+                let listed = project.clone();
+                if let Entry::Vacant(entry) = threads.entry(project)
+                    && let Ok(thread) = Builder::new().spawn_scoped(scope, move || update(engine, client, &listed))
+                {
+                    outdated.remove(entry.key());
+                    entry.insert(thread);
+                }
+            }
+            if described.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
+                return;
             }
         }
+    });
+}
 
-        if described.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
-            return;
+/// Records the names in `project` for each of its members.
+fn update(engine: &Engine, client: &Client, project: &str) -> io::Result<()> {
+    let result = list(client, project);
+    let is_late = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    for (other, endpoint, is_known) in engine.runtimes().podman_project_members() {
+        // Without the API, earlier names stay reserved, and an empty list ends the wait for the first ones.
+        if other == project && (result.is_ok() || !(is_known || is_late)) {
+            let names = result.as_ref().cloned().unwrap_or_default();
+            engine.runtimes().record_project_names(&endpoint, names).map_err(io::Error::other)?;
         }
     }
+    result.map(drop)
 }
 
 /// Returns the aliases and names of the containers in `project`, including those that have never started.
@@ -92,14 +99,17 @@ fn list(client: &Client, project: &str) -> io::Result<ProjectNames> {
             if name.contains('.') || name == id || bytes > MAX_BYTES {
                 continue;
             }
-            // aardvark-dns does not learn of `podman rename`, so an alias leads to the container's ID.
-            let holder = if name == own { own } else { id };
+            // This list may be out of date when it is used. A container keeps its name if it is recreated, and
+            // aardvark-dns still knows its ID if it is renamed.
             let holders = names.entry(name.to_ascii_lowercase()).or_default();
-            if !holders.iter().any(|other| other == holder) {
-                holders.push(holder.to_owned());
-                holders.sort();
-                bytes += name.len() + holder.len();
+            let identities = if name == own { vec![own] } else { vec![own, id] };
+            for holder in identities {
+                if !holders.iter().any(|other| other == holder) {
+                    holders.push(holder.to_owned());
+                    bytes += name.len() + holder.len();
+                }
             }
+            holders.sort();
         }
     }
     Ok(names)

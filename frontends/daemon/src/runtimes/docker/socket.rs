@@ -3,16 +3,21 @@
 //! systemd listens on the socket of a Docker that was stopped on purpose, and starts it for any connection. Podman has
 //! no daemon to keep stopped, so it may always be asked.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::Method;
 use model::Runtime;
+
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
 /// A runtime's API socket.
 #[derive(Debug, Clone)]
 pub(super) struct Socket {
+    pub(super) runtime: Runtime,
     path: PathBuf,
     /// Looks for the running daemon behind a path.
     is_running: fn(&Path) -> bool,
@@ -29,7 +34,7 @@ pub struct Permit(Arc<()>);
 impl Socket {
     pub(super) fn new(runtime: Runtime, path: PathBuf) -> Self {
         let is_running = if runtime == Runtime::Docker { kernel::docker::may_be_asked } else { |_: &Path| true };
-        Self { path, is_running, permits: Arc::default() }
+        Self { runtime, path, is_running, permits: Arc::default() }
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -54,6 +59,16 @@ impl Socket {
             return Err(io::Error::new(ErrorKind::ConnectionRefused, "Docker is not running"));
         }
         UnixStream::connect(&self.path)
+    }
+
+    /// Sends a request on a new connection, and returns the body of the response.
+    pub(super) fn exchange(&self, timeout: Duration, method: &Method, path: &str, body: &[u8]) -> io::Result<Vec<u8>> {
+        let stream = self.connect()?;
+        stream.set_read_timeout(Some(timeout))?;
+
+        let mut response = Vec::new();
+        api::request(stream, method, path, body)?.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
+        Ok(response)
     }
 }
 

@@ -16,13 +16,19 @@ impl Fixture<'_> {
         output.stdout.split(['(', ')']).nth(1).unwrap_or_default().to_owned()
     }
 
-    fn report(&self) -> String {
+    /// Lets the daemon see one of Podman's directories, which are otherwise only in its chroot.
+    pub(super) fn reveal(&self, directory: &str) {
+        let script = format!("mkdir -p $(dirname $0); ln -s {}$0 $0", self.podman.root().display());
+        self.daemon.host().run("sh", ["-ec", &script, directory]).unwrap();
+    }
+
+    pub(super) fn report(&self) -> String {
         host::unwrapped(&advice::finished_check(&self.daemon, "").stdout)
     }
 }
 
 /// Returns the flags with which Compose creates the container of a service.
-fn service(project: &str, name: &str) -> String {
+pub(super) fn service(project: &str, name: &str) -> String {
     let labels = [("project", project), ("service", name), ("config-hash", "0"), ("oneoff", "False")];
     labels.map(|(key, value)| format!("--label com.docker.compose.{key}={value}")).join(" ")
 }
@@ -61,9 +67,7 @@ fn name_of_the_own_project_never_leads_to_another_one() {
     let (_switch, host, _router, _upstream) = lan();
     let mut fixture = start_as_root(&host);
     let socket = podman_socket::start(&fixture.podman, &fixture.daemon);
-    let storage = fixture.podman.root().join("var/lib/containers/storage");
-    host.run("sh", ["-ec", "mkdir -p /var/lib/containers; ln -s $0 /var/lib/containers", storage.to_str().unwrap()])
-        .unwrap();
+    fixture.reveal("/var/lib/containers/storage");
 
     // Other projects have a `db` on `lan` and on the bridge `back`, and a `web` on `lan`.
     fixture.ok("network create --subnet 10.90.0.0/24 blog");

@@ -1,6 +1,6 @@
-//! Tests a Podman container that is on no bridge, whose `--dns` servers only Podman's API reveals.
+//! Tests the `--dns` servers of a Podman container, which only Podman's API reveals unless it is on a bridge.
 
-use testkit::{DhcpServer, Host, Podman, TestDaemon, until_eq};
+use testkit::{DhcpServer, Host, Podman, TestDaemon, until, until_eq};
 
 use super::{Fixture, TRUNKLINE, WWW, lan, start_as_root};
 use crate::dns::fixture::{Behavior, REFUSED, Upstream};
@@ -74,6 +74,30 @@ fn host_never_asks_a_chosen_server_in_place_of_the_container() {
     assert_eq!(on_vpn.queries("private"), 0);
     let report = host::unwrapped(&advice::finished_check(&fixture.daemon, "").stdout);
     assert!(report.contains("app cannot reach its DNS server 10.99.0.53"), "{report}");
+}
+
+#[test]
+fn server_on_the_host_answers_a_container_on_a_bridge_without_host_access() {
+    let (_switch, host, _router, of_router) = lan();
+    host.add_address("eth0", "192.168.1.11/24").unwrap();
+    let _own = Upstream::start(&host, "192.168.1.11", 2, Behavior::Normal);
+    let fixture = start_as_root(&host);
+    let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
+    fixture.ok("network create --internal inner");
+
+    for bridge in ["back", "inner"] {
+        fixture.run(bridge, &format!("--network lan --network {bridge} --dns 192.168.1.11"));
+        until_eq(bridge, &"203.0.113.2", || fixture.dig(bridge, TRUNKLINE, WWW));
+        assert_eq!(fixture.dig(bridge, TRUNKLINE, &format!("+tcp {WWW}")), "203.0.113.2");
+    }
+    let report = fixture.report();
+    assert!(!report.contains("[dns_"), "{report}");
+
+    // With this setting, the host can bind the address of any other server too.
+    host.run("sysctl", ["net.ipv4.ip_nonlocal_bind=1"]).unwrap();
+    fixture.run("app", "--network lan:ip=192.168.1.30 --network back --dns 192.168.1.1");
+    until_eq("app", &"203.0.113.1", || fixture.dig("app", TRUNKLINE, "own.wild.test"));
+    assert_eq!(of_router.client("own.wild.test"), Some([192, 168, 1, 30].into()));
 }
 
 #[test]
@@ -151,13 +175,23 @@ fn dropped_servers_replace_those_of_a_lease() {
     let podman = Podman::start(&daemon, &bin_dir().join("trunkline-netavark")).unwrap();
     let fixture = Fixture::start(daemon, podman, "-o parent=eth0 -o dhcp=true lan");
     let _socket = podman_socket::start(&fixture.podman, &fixture.daemon);
-    let storage = fixture.podman.root().join("run/containers/storage");
-    host.run("ln", ["-s", storage.to_str().unwrap(), "/run/containers/storage"]).unwrap();
 
+    // The daemon cannot write this container's resolv.conf, as it cannot if the container has a user namespace.
+    fixture.run("mapped", "--network lan --dns 192.168.1.1");
+    until!(fixture.report().contains("instead of its --dns"));
+    let report = fixture.report();
+
+    fixture.reveal("/run/containers/storage");
     fixture.run("plain", "--network lan");
     fixture.run("app", "--network lan --dns 192.168.1.2 --dns 192.168.1.1");
     until_eq("the servers of app", &"192.168.1.2 192.168.1.1", || fixture.servers("app"));
     assert_eq!(fixture.servers("plain"), "192.168.1.3");
+    assert_eq!(fixture.report().matches("instead of its --dns").count(), 1);
+
+    advice::run(&fixture.daemon, &report, "dns=true");
+    fixture.ok("restart -t 0 mapped");
+    until_eq("the answer", &"203.0.113.1", || fixture.dig("mapped", &fixture.servers("mapped"), WWW));
+    assert!(!fixture.report().contains("instead of its --dns"));
 }
 
 #[test]

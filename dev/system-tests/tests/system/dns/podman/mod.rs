@@ -3,6 +3,7 @@
 mod api;
 mod chosen;
 mod leases;
+mod projects;
 mod resolvers;
 
 use std::fs::{self, Permissions};

@@ -100,8 +100,9 @@ fn observe(site: &Site<'_>, client: Client, (driver, settings): (Driver, Setting
 }
 
 /// Returns the words with which the DNS reference explains why a row may differ from the runtime's own driver.
-fn documented_difference(client: Client, network: Network, has_flag: bool) -> Option<&'static str> {
+fn documented_difference(host: HostKind, client: Client, network: Network, has_flag: bool) -> Option<&'static str> {
     match (client, network, has_flag) {
+        (.., false) if host == HostKind::Filtered => Some("If you have configured default servers"),
         (Client::Podman, ..) | (_, Network::Overlay, _) | (Client::Docker | Client::Cni, _, true) => None,
         (_, Network::Dhcp, false) => Some("where the runtime's own driver ignores the lease"),
         (Client::PodmanWithBridge, Network::Dhcp, true) => Some("inside the container, even on a Podman bridge"),
@@ -119,7 +120,7 @@ fn verify(host: HostKind, client: Client) {
             let theirs = observe(site, client, network.runtimes_own(client));
             for (((flag, server), ours), theirs) in FLAGS.iter().zip(ours).zip(theirs) {
                 let row = format!("{prefix} {:7} | {flag:6} | {ours} | {theirs}", format!("{network:?}"));
-                let reason = documented_difference(client, network, server.is_some());
+                let reason = documented_difference(host, client, network, server.is_some());
                 if ours != theirs && !reason.is_some_and(|words| REFERENCE.contains(words)) {
                     undocumented.push(row.clone());
                 }
@@ -161,5 +162,9 @@ mod extended {
         podman_without_an_address: NoAddress, Podman;
         podman_with_a_bridge_without_an_address: NoAddress, PodmanWithBridge;
         cni_without_an_address: NoAddress, Cni;
+        docker_with_a_filter: Filtered, Docker;
+        podman_with_a_filter: Filtered, Podman;
+        podman_with_a_bridge_and_a_filter: Filtered, PodmanWithBridge;
+        cni_with_a_filter: Filtered, Cni;
     }
 }

@@ -1,4 +1,4 @@
-//! A LAN with three DNS servers, whose answers tell them apart, and a host with one container runtime.
+//! A LAN with four DNS servers, whose answers tell them apart, and a host with one container runtime.
 
 use std::cell::Cell;
 use std::fmt;
@@ -12,9 +12,10 @@ use crate::fixtures::testbed::{self, ContainerRuntime, Runtime};
 pub(super) const HOSTS: &str = "192.168.1.1";
 pub(super) const CHOSEN: &str = "192.168.1.2";
 const LEASED: &str = "192.168.1.3";
+const CONFIGURED: &str = "192.168.1.4";
 
 /// The servers, each with its name in the table. The Nth one answers with 203.0.113.N.
-const SERVERS: [(&str, &str); 3] = [(HOSTS, "host's"), (CHOSEN, "chosen"), (LEASED, "lease's")];
+const SERVERS: [(&str, &str); 4] = [(HOSTS, "host's"), (CHOSEN, "chosen"), (LEASED, "lease's"), (CONFIGURED, "filter")];
 
 /// The host's address on the LAN, and on the other network that it has instead.
 const HOST_ADDRESSES: [&str; 2] = ["192.168.1.10", "10.0.0.10"];
@@ -32,6 +33,8 @@ pub(super) enum HostKind {
     Stub,
     /// It has no address on the LAN. It reaches the router from another network, which the lease's server ignores.
     NoAddress,
+    /// It is a plain host whose `TRUNKLINE_DNS_SERVER` names a filter.
+    Filtered,
 }
 
 /// The servers that have answered a container.
@@ -74,7 +77,8 @@ impl Site<'_> {
         let host = connect_host(kind, &switch, &router);
         let _stub = (kind == HostKind::Stub).then(|| start_stub(&host));
         let daemon = TestDaemon::start_with(&host, &testbed::daemon_flags(runtime)).unwrap();
-        let _dns = DnsServer::start(&daemon, &[]).unwrap();
+        let flags: &[&str] = if kind == HostKind::Filtered { &["--server", CONFIGURED] } else { &[] };
+        let _dns = DnsServer::start(&daemon, flags).unwrap();
         let runtime = testbed::start_runtime(runtime, &daemon);
         let _helpers = [runtime.start_api(), runtime.start_reference_dhcp()];
         test(&Site { runtime: &*runtime, daemon: &daemon, servers, count: Cell::new(0) });

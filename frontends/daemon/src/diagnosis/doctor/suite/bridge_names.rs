@@ -40,6 +40,9 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         return report(&container, model::dns::replaced_server_warning(network, *server));
     }
 
+    if let Some(message) = describe_ignored_flag(&container, &servers) {
+        return report(&container, message);
+    }
     if let Some(server) = foreign {
         return report(&container, describe_foreign(&container, server));
     }
@@ -89,19 +92,25 @@ fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAdd
 }
 
 fn describe_foreign(container: &Container<'_>, server: IpAddr) -> String {
-    let endpoint = container.endpoint;
-    let is_leased = endpoint.lease.iter().flat_map(|lease| &lease.dns).any(|leased| server == *leased);
-    let fix = if is_leased && !endpoint.container.dns_servers.iter().flatten().any(|chosen| *chosen == server) {
-        "restart the container"
-    } else {
-        "if you passed it with --dns, give the container only bridges that have DNS, as `podman network create` \
-         makes them"
-    };
     format!(
         "the container has the DNS server {server} as well as Trunkline's, so it either lacks the names on network {} \
-         or bypasses that server; hint: {fix}",
+         or bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
+         `podman network create` makes them",
         container.network.name
     )
+}
+
+/// Describes a container whose `servers` bypass its `--dns` flag. The daemon removes those from resolv.conf, but may
+/// not write a file that belongs to a user namespace.
+fn describe_ignored_flag(container: &Container<'_>, servers: &[IpAddr]) -> Option<String> {
+    let Container { network, endpoint, .. } = *container;
+    let chosen = endpoint.container.dns_servers.as_ref().filter(|chosen| !chosen.is_empty())?;
+    let mut provided = endpoint.resolver.servers.iter().filter(|server| !container.is_forwarder(**server));
+    let server = provided.find(|server| servers.contains(server) && !chosen.contains(server))?;
+
+    let enable = format!("run `trunkline network update -o dns=true {}`, and restart the container", network.name);
+    let fix = if endpoint.name_servers.is_empty() { &enable } else { "run it without a user namespace" };
+    Some(format!("the container asks {server} instead of its --dns servers; hint: {fix}"))
 }
 
 fn report(container: &Container<'_>, message: String) -> Outcome {

@@ -51,7 +51,7 @@ fn run(cx: &RunContext<'_>, subject: &str) -> Outcome {
     let message = upstream::stopped_server(cx, server.ip()).unwrap_or_else(|| {
         format!(
             "upstream DNS server {name} is not responding; hint: check that it is running and reachable from this \
-             host, or replace it in /etc/resolv.conf or the DHCP server's settings"
+             host, or replace it in /etc/resolv.conf, /etc/trunkline/dns.env or the DHCP server's settings"
         )
     });
 

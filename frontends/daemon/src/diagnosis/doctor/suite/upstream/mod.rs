@@ -157,6 +157,12 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
         return warning;
     }
 
+    // Trunkline's server may have been configured to ask another server, whose silence has a finding of its own.
+    let is_cleared = is_forwarded && !resolver.has_own_forwarders && upstream.status >= DnsStatus::Answered;
+    if is_cleared && !container.cx.diagnosis().unresponsive_upstreams().is_empty() {
+        return Outcome::NotApplicable;
+    }
+
     let service = format!("{}/udp", SocketAddr::new(upstream.server, plan::dns::PORT));
     let request = if !is_forwarded {
         sender.request(service)
