@@ -13,11 +13,14 @@ use crate::Error;
 use crate::addresses::kept;
 use crate::context::Context;
 use crate::docker::create_network::RuntimeNetwork;
+use crate::docker::grants::CreationId;
 use crate::docker::handoff::{JoinedLink, RuntimeEndpoint};
 use crate::docker::pool::{Pool, PoolRequest};
+use crate::docker::ranges::DefinedRanges;
 use crate::docker::runtime_names::BoundContainer;
 use crate::docker::{
-    create_network, dhcp_ipam, handoff, naming, pool, remove_network, runtime_names, session, static_ipam,
+    create_network, dhcp_ipam, handoff, naming, pending_addresses, pending_pools, pool, ranges, remove_network,
+    runtime_names, session, static_ipam,
 };
 use crate::endpoints::detach;
 use crate::managers::set::Managers;
@@ -179,6 +182,21 @@ impl Runtimes<'_> {
         Ok(())
     }
 
+    /// Gives the network that was created for the runtime's network `id` the ranges that the runtime has recorded for
+    /// it, if it has others. Running containers keep their addresses. Ignores all other networks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the network's record cannot be written. The caller should retry.
+    pub fn correct_ranges(self, id: &str, defined: &DefinedRanges) -> Result<(), Error> {
+        ranges::correct(self.cx, self.managers, id, defined)
+    }
+
+    /// Returns whether [`Self::correct_ranges`] would change anything.
+    pub fn has_wrong_ranges(self, id: &str, defined: &DefinedRanges) -> bool {
+        ranges::differ(self.cx, id, defined)
+    }
+
     /// Maps a container runtime's network to a Trunkline network, which is created unless one with the requested name
     /// exists.
     ///
@@ -208,9 +226,9 @@ impl Runtimes<'_> {
         pool::request_pool(self.cx, request)
     }
 
-    /// Returns whether [`Self::request_address`] chose `gateway` for a future network, because the user named none.
-    pub fn has_chosen_gateway(self, gateway: IpNet) -> bool {
-        pool::has_chosen_gateway(self.cx, gateway)
+    /// Returns whether [`Self::request_address`] chose `gateway` for `creation`, because the user named none.
+    pub fn has_chosen_gateway(self, creation: Option<CreationId>, gateway: IpNet) -> bool {
+        pending_addresses::has_chosen_gateway(self.cx, creation, gateway)
     }
 
     /// Releases an address pool. A pool that belongs to a network remains until the network is removed.
@@ -219,7 +237,7 @@ impl Runtimes<'_> {
     ///
     /// Fails if the embedded store cannot be written.
     pub fn release_pool(self, id: &PoolId) -> Result<(), Error> {
-        pool::release_pool(self.cx, id)
+        pending_pools::release_pool(self.cx, id)
     }
 
     /// Allocates `address`, or any free address if `None`, for a gateway or an endpoint. The result has the prefix

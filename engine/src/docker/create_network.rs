@@ -18,8 +18,9 @@ use crate::Error;
 use crate::context::Context;
 use crate::context::locks::Lock;
 use crate::docker::definition::{CHOSEN_GATEWAY, Definition};
+use crate::docker::grants::{CreationId, Grants};
 use crate::docker::{
-    binding, definition, gateway_bridge, pending_pools, pool, pool_owners, remove_network, runtime_names,
+    binding, definition, gateway_bridge, grants, pending_pools, pool, pool_owners, remove_network, twins,
 };
 use crate::managers::set::Managers;
 use crate::networks::{arrival, create, default_subnet, define, local_parent};
@@ -43,6 +44,8 @@ pub struct RuntimeNetwork {
     ///
     /// If the name is empty and will be reported later, the labels include [`DOCKER_PROVISIONAL_LABEL`].
     pub spec: NetworkSpec,
+    /// The creation for which the runtime requested the network's pools. If it is unknown, they are guessed.
+    pub creation: Option<CreationId>,
 }
 
 /// A request whose pools have been taken out of IPAM.
@@ -50,6 +53,13 @@ struct Request<'a> {
     id: &'a str,
     definition: Definition,
     pools: &'a [PendingPool],
+}
+
+impl Request<'_> {
+    fn binding(&self, network: &Network, state: BindingState) -> Binding {
+        let placeholders = self.definition.placeholders(network);
+        Binding { placeholders, state, ..Binding::new(Runtime::Docker, self.id, &network.id) }
+    }
 }
 
 /// Maps a runtime's network to an existing Trunkline network, or creates one for it. Idempotent.
@@ -60,9 +70,14 @@ pub(crate) fn bind_network(
 ) -> Result<NetworkCreated, Error> {
     remove_network::finish_removals(cx, managers);
     let _network_guard = cx.locks.take([Lock::DockerNetwork(network.id.clone())]);
+    let granted = Grants::of(cx, network.creation);
     if let Ok(bound) = binding::bound_network(cx, &network.id) {
         // An earlier attempt may have been interrupted before these steps.
+        for pool in granted.ids() {
+            pending_pools::release_pool(cx, &pool)?;
+        }
         pending_pools::delete_network_pool_records(cx, &bound)?;
+        grants::finish(cx, network.creation);
         binding::publish_holds(cx);
         return Ok(NetworkCreated { id: bound.id, warnings: Vec::new() });
     }
@@ -74,7 +89,7 @@ pub(crate) fn bind_network(
     spec.labels.insert(Runtime::Docker.network_label(), network.id.clone());
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
-    let taken = pending_pools::take_pools(cx, &mut spec)?;
+    let taken = pending_pools::take_pools(cx, &granted, &mut spec)?;
     let pools = &taken.pools;
     let dhcp = match &network.existing {
         Some(name) => cx.registry.lock().network(name).is_ok_and(|existing| existing.settings.dhcp),
@@ -91,6 +106,7 @@ pub(crate) fn bind_network(
     match bound {
         Ok(created) => {
             pending_pools::delete_pool_records(cx, pools.iter().map(|pool| pool.id))?;
+            grants::finish(cx, network.creation);
             Ok(created)
         }
         Err(error) => {
@@ -122,25 +138,23 @@ fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
     // Docker requests addresses, which are probed on the parent, before it creates an endpoint.
     local_parent::adopt(cx, &network, &parent)?;
     let network = local_parent::with_local_parent(cx, network)?;
-    bind(cx, request, &network, BindingState::Confirmed)
+    bind(cx, request, &network, &request.binding(&network, BindingState::Confirmed))
 }
 
-fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+fn bind(cx: &Context, request: &Request<'_>, network: &Network, binding: &Binding) -> Attempt {
     gateway_bridge::reject_overlap(cx, &network.settings, &network.subnets)?;
     if network.settings.dhcp {
         pool_owners::check_unused(cx, &request.definition, Some(network))?;
     }
     pool_owners::check_distinct(cx, network)?;
 
-    let placeholders = request.definition.placeholders(network);
-    let binding = Binding { placeholders, state, ..Binding::new(Runtime::Docker, request.id, &network.id) };
-    let has_joined = binding::join_network(cx, network, &binding)?;
+    let has_joined = binding::join_network(cx, network, binding)?;
     Ok(has_joined.then(|| NetworkCreated { id: network.id.clone(), warnings: Vec::new() }))
 }
 
-fn join(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+fn join(cx: &Context, request: &Request<'_>, network: &Network, binding: &Binding) -> Attempt {
     define::adopt_definition(cx, network, &request.definition.check_join(cx, network)?)?;
-    bind(cx, request, network, state)
+    bind(cx, request, network, binding)
 }
 
 fn create(
@@ -168,7 +182,8 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
     let named = || cx.registry.lock().networks.named(&spec.name).cloned();
     if let Some(network) = named() {
         let is_ready = cx.registry.lock().networks.is_ready(&network.id) && !network.in_delete;
-        return if is_ready { join(cx, request, &network, BindingState::Confirmed) } else { Ok(None) };
+        let binding = request.binding(&network, BindingState::Confirmed);
+        return if is_ready { join(cx, request, &network, &binding) } else { Ok(None) };
     }
 
     default_subnet::reject_default_pool(cx, &spec, request.pools)?;
@@ -186,8 +201,8 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
                 // Another host has just taken the name or the chosen subnet, or is giving it up.
                 Ok(None)
             } else if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL) {
-                let twin = find_twin(cx, &request.definition, error)?;
-                join(cx, request, &twin, BindingState::Tentative)
+                let twin = twins::find_twin(cx, &request.definition, error)?;
+                join(cx, request, &twin, &request.binding(&twin, BindingState::Tentative))
             } else {
                 Err(error)
             }
@@ -196,8 +211,10 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
         _ if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL)
             && pool_owners::is_any_owned(cx, &request.definition) =>
         {
-            let twin = find_twin(cx, &request.definition, error)?;
-            join(cx, request, &twin, BindingState::Tentative)
+            // The other networks on the subnet are not what is wrong, so their differences are not reported.
+            let Some(twin) = twins::find_match(cx, &request.definition) else { return Err(error) };
+            let postponed = error.is_store_outage().then(|| Box::new(spec));
+            join(cx, request, &twin, &Binding { postponed, ..request.binding(&twin, BindingState::Tentative) })
         }
         _ => Err(error),
     }
@@ -270,35 +287,4 @@ fn highest_first(subnet: IpNet) -> Vec<AddressRange> {
     // A subnet of four addresses or fewer is not divided.
     let rest = AddressRange::span(subnet.addr(), below).filter(|rest| rest.is_in(&subnet));
     rest.map_or_else(Vec::new, |rest| vec![top.into(), rest])
-}
-
-/// Returns the network that caused `conflict`, if the runtime's network could turn out to have the same name.
-pub(super) fn find_twin(cx: &Context, definition: &Definition, conflict: Error) -> Result<Network, Error> {
-    let known = runtime_names::bound_networks(cx);
-    let mut candidates: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
-    let given: Vec<IpNet> = definition.given_subnets().collect();
-    let has_subnet = |network: &Network| network.subnets.iter().any(|subnet| given.contains(&subnet.prefix));
-    candidates.retain(|network| {
-        // Names are unique within a runtime.
-        let is_name_taken = known.iter().any(|own| own.name.as_ref() == Some(&network.name));
-        let is_own = known.iter().any(|own| network.labels.get(&Runtime::Docker.network_label()) == Some(&own.id));
-        (given.is_empty() || has_subnet(network)) && !is_name_taken && !is_own
-    });
-
-    if let Some(twin) = candidates.iter().find(|network| definition.check_join(cx, network).is_ok()) {
-        return Ok(twin.clone());
-    }
-
-    let Some(rival) = candidates.iter().find(|network| has_subnet(network)) else { return Err(conflict) };
-    match definition.check_join(cx, rival) {
-        Err(Error::NetworkMismatch { network, difference, .. }) => {
-            let message = format!(
-                "network {network} already uses this subnet, and has different settings: {difference}; hint: match the \
-                 existing settings to join it, add -o network={network} to use it as it is, or choose another subnet"
-            );
-            Err(Error::Conflict(conflict.code(), message))
-        }
-        Err(error) => Err(error),
-        Ok(_) => Err(conflict),
-    }
 }

@@ -90,7 +90,7 @@ impl Definition {
     /// Returns the pools of the subnets that the user specified.
     pub(super) fn given_pools(&self) -> impl Iterator<Item = PoolId> {
         let given = self.pools.iter().filter(|pool| !self.chosen.contains(&pool.subnet));
-        given.map(|pool| PoolId::new(pool.subnet, pool.range))
+        given.map(PoolId::unnumbered)
     }
 
     /// Returns the gateways that Trunkline did not choose.
@@ -103,6 +103,25 @@ impl Definition {
         self.spec.labels.contains_key(DOCKER_IPAM_LABEL)
     }
 
+    pub(super) fn has_guard(&self) -> bool {
+        self.spec.driver == "macvlan" && option::effective(&self.spec.options).contains_key(option::GUARD.key)
+    }
+
+    /// Rejects a `network` without the guard that the definition asks for. This precedes the other comparisons, whose
+    /// hints advise using that network as it is.
+    fn check_guard(&self, network: &Network) -> Result<(), Error> {
+        if !self.has_guard() || network.settings.guard {
+            return Ok(());
+        }
+
+        let message = format!(
+            "cannot use network {}, because it lacks the option guard; hint: create a separate network, with another \
+             name and its own --ip-range",
+            network.name
+        );
+        Err(Error::Conflict(ErrorCode::NetworkMismatch, message))
+    }
+
     /// Returns the pools that Docker will name in its requests although `network` does not have them.
     pub(super) fn placeholders(&self, network: &Network) -> Vec<PoolId> {
         let own: Vec<PoolId> = network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).collect();
@@ -112,6 +131,7 @@ impl Definition {
     /// Checks that the Docker network can join `network` by name. Returns the definition, completed with the values
     /// that it leaves open.
     pub(super) fn check_join(&self, cx: &Context, network: &Network) -> Result<NetworkSpec, Error> {
+        self.check_guard(network)?;
         self.check_ipam(network)?;
         self.check_settings(&network.settings)?;
 
@@ -210,6 +230,7 @@ impl Definition {
                 "network {name} uses the {kind} driver, not {requested}; hint: use -d trunkline-{kind}"
             ));
         }
+        self.check_guard(network)?;
         check_options(cx, network, &self.spec)?;
         self.check_settings(&network.settings)?;
 

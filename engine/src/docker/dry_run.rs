@@ -6,7 +6,7 @@ use model::{ErrorCode, Installation, NetworkSpec, Resolved, Runtime, Subnet};
 use crate::Error;
 use crate::context::Context;
 use crate::docker::definition::Definition;
-use crate::docker::{create_network, pool_owners};
+use crate::docker::{pool_owners, twins};
 use crate::managers::set::Managers;
 use crate::networks::create;
 use crate::registry::addresses::pools::PoolId;
@@ -33,7 +33,7 @@ fn check_for_docker(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Re
     cx.records.require_store(&resolved.name)?;
     definition.check_settings(&resolved.settings)?;
     if let Err(conflict) = pool_owners::check_unused(cx, &definition, None) {
-        create_network::find_twin(cx, &definition, conflict)?;
+        twins::find_twin(cx, &definition, conflict)?;
     }
 
     if needs_dns_server(&resolved) && !managers.dns.is_connected() {

@@ -501,7 +501,10 @@ mod tests {
             options: [("parent".into(), "eth0".into())].into(),
             ..Default::default()
         };
-        host.engine.runtimes().bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
+        host.engine
+            .runtimes()
+            .bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec, creation: None })
+            .unwrap();
         host.engine.runtimes().create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
         let mut registry = cx.registry.lock();
         let handoff = registry.runtimes.handoffs.values().next().unwrap().clone();

@@ -7,7 +7,8 @@
 //!
 //! Each of Docker's networks is bound to a Trunkline network ([`binding`]). [`create_network`] creates or joins one,
 //! [`naming`] makes that choice final once the name is known, and [`remove_network`] undoes it. [`runtime_names`]
-//! records the names and labels that the protocol does not carry.
+//! records the names and labels that the protocol does not carry. [`grants`] says which pools are a new network's, and
+//! [`ranges`] corrects a network that has others.
 //!
 //! [`offer`] reserves an address before its endpoint exists. This topic's state is in [`crate::registry::runtimes`],
 //! and the protocol itself is parsed in `frontends/docker`.
@@ -18,19 +19,23 @@ mod definition;
 pub(crate) mod dhcp_ipam;
 pub(crate) mod dry_run;
 pub(crate) mod gateway_bridge;
+pub(crate) mod grants;
 pub(crate) mod handoff;
 pub(crate) mod handoff_link;
 mod hold;
 mod link_sysctls;
 pub(crate) mod naming;
 pub(crate) mod offer;
+pub(crate) mod pending_addresses;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;
 mod pool_owners;
+pub(crate) mod ranges;
 pub(crate) mod recreate_link;
 pub(crate) mod remove_network;
 pub(crate) mod runtime_names;
 pub(crate) mod session;
 pub(crate) mod static_ipam;
 pub(crate) mod swaps;
+mod twins;
 pub(crate) mod withheld_ports;

@@ -15,7 +15,7 @@ use crate::docker::definition::Definition;
 use crate::docker::{binding, create_network, pool_owners, remove_network, runtime_names};
 use crate::managers::Manager;
 use crate::managers::set::Managers;
-use crate::networks::{define, local_parent};
+use crate::networks::{create, define, local_parent};
 use crate::registry::addresses::address_space;
 use crate::registry::runtime_networks::DOCKER_PROVISIONAL_LABEL;
 use crate::registry::runtimes::{Binding, BindingState, DOCKER_NAME_LABEL};
@@ -28,6 +28,8 @@ enum Outcome {
     Rename(Name),
     /// The Docker network moves to this network, which matches the definition.
     Join(Box<(Network, NetworkSpec)>),
+    /// The Docker network leaves its current network for this one, whose creation was postponed.
+    Create(Box<NetworkSpec>),
     /// The outcome depends on an operation that is in progress.
     Wait,
 }
@@ -39,13 +41,15 @@ enum Outcome {
 pub(crate) fn name_network(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<Option<Network>, Error> {
     let _runtime_guard = cx.locks.take([Lock::DockerNetwork(id.to_owned())]);
     let Ok(before) = binding::bound_network(cx, id) else { return Ok(None) };
+    let was_postponed = binding::find_binding(cx, id).is_some_and(|binding| binding.postponed.is_some());
 
     create_network::retry_while_busy(|| match try_name(cx, managers, id, name) {
         Err(error) if error.conflicting_key().is_some() => Ok(None),
         result => result.map(|is_done| is_done.then_some(())),
     })?;
 
-    Ok(binding::bound_network(cx, id).ok().filter(|after| after.id == before.id && after.name != before.name))
+    let is_renamed = |after: &Network| (after.id == before.id || was_postponed) && after.name != before.name;
+    Ok(binding::bound_network(cx, id).ok().filter(is_renamed))
 }
 
 /// Makes one attempt to apply `name`. Returns `false` if it must be repeated.
@@ -56,11 +60,17 @@ fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<
     if let Some(known) = binding::find_binding(cx, id) {
         let is_confirmed = matches!(outcome, Ok(Outcome::Keep)) && known.state == BindingState::Tentative;
         let state = if is_confirmed { BindingState::Confirmed } else { known.state };
-        let binding = Binding { name: Some(name.clone()), state, ..known.clone() };
+        let postponed = known.postponed.clone().filter(|_| !is_confirmed);
+        let binding = Binding { name: Some(name.clone()), state, postponed, ..known.clone() };
         if binding != known {
-            binding::write(cx, binding)?;
+            binding::write(cx, binding.clone())?;
         }
-        return Ok(!matches!(outcome?, Outcome::Wait));
+        return match outcome? {
+            // The next attempt names the new network.
+            Outcome::Create(spec) => create_postponed(cx, managers, binding, &spec).map(|()| false),
+            Outcome::Wait => Ok(false),
+            _ => Ok(true),
+        };
     }
 
     match outcome {
@@ -78,7 +88,7 @@ fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<
             }
             Ok(has_joined)
         }
-        Ok(Outcome::Wait) => Ok(false),
+        Ok(Outcome::Wait | Outcome::Create(_)) => Ok(false),
         // Record the name, so that `check` can report the conflict.
         Err(conflict) => {
             rename(cx, managers, &network, name, None)?;
@@ -87,12 +97,40 @@ fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<
     }
 }
 
+/// Creates the provisional network that a tentative `binding` has stood in for, and ends that binding.
+fn create_postponed(cx: &Context, managers: &Managers, binding: Binding, spec: &NetworkSpec) -> Result<(), Error> {
+    // An earlier attempt may have been interrupted between the two steps.
+    let exists = runtime_networks::created_for(&cx.registry.lock(), &binding.id).is_some();
+    let created = if exists { Ok(()) } else { create::create_network(cx, managers, spec).map(drop) };
+    match created {
+        Ok(()) => remove_network::leave_binding(cx, managers, &binding),
+        Err(error) if error.is_store_outage() || is_contended(&error) => Err(error),
+        // Another attempt would fail too. The user is told to create the network again, and then sees this error.
+        Err(error) => {
+            tracing::warn!(network = spec.name, %error, "failed to create a Docker network after a store outage");
+            binding::write(cx, Binding { postponed: None, ..binding })
+        }
+    }
+}
+
+/// Returns whether a creation failed only because of another operation that is in progress.
+fn is_contended(error: &Error) -> bool {
+    error.conflicting_key().is_some() || matches!(error.code(), ErrorCode::Busy | ErrorCode::NetworkExists)
+}
+
 /// Decides what happens to `network`, which the runtime's network `id` uses so far.
 fn decide(cx: &Context, id: &str, network: &Network, name: &Name) -> Result<Outcome, Error> {
     if let Some(binding) = binding::find_binding(cx, id) {
+        if binding.state == BindingState::Tentative
+            && network.name != *name
+            && let Some(spec) = binding.postponed
+            && pool_owners::is_only_borrowed_by(cx, id, network)
+        {
+            return Ok(Outcome::Create(spec));
+        }
         return match binding.state {
             BindingState::Tentative if runtime_networks::is_provisional(network) => Ok(Outcome::Wait),
-            BindingState::Tentative if network.name != *name => Err(wrong_name(network, name)),
+            BindingState::Tentative if network.name != *name => Err(wrong_name(cx, id, network, name)),
             _ => Ok(Outcome::Keep),
         };
     }
@@ -161,8 +199,17 @@ fn must_wait_for_name(cx: &Context, network: &Network) -> bool {
     is_shared_overlay(cx, network) || pool_owners::sharing_a_pool(&cx.registry.lock(), network).next().is_some()
 }
 
-fn wrong_name(network: &Network, name: &Name) -> Error {
+fn wrong_name(cx: &Context, id: &str, network: &Network, name: &Name) -> Error {
     let other = &network.name;
+    if pool_owners::is_only_borrowed_by(cx, id, network) {
+        let message = format!(
+            "Docker network {name} could not be created completely, as happens while the store is unreachable; hint: \
+             run `docker compose down` and `docker compose up -d`, or without Compose, run `docker network rm {name}` \
+             and create the network again with the same settings"
+        );
+        return Error::Conflict(ErrorCode::NetworkMismatch, message);
+    }
+
     let message = format!(
         "Docker network {name} has the subnet or VNI of network {other}, but networks join only by name; hint: run \
          `docker network rm {name}`, then create it with other settings, or with -o name={other} to join that network"

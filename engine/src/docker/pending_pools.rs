@@ -1,18 +1,21 @@
 //! Stores the address pools that Docker has requested for networks that it has not created yet.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ipam::Holder;
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{FindingCode, Name, Network, NetworkSpec, Subject};
+use model::{FindingCode, Network, NetworkSpec, Subject};
 use store::Txn;
 
 use crate::context::Context;
-use crate::docker::pool_owners;
+use crate::docker::grants::Grants;
+use crate::docker::pool::PoolSource;
+use crate::docker::{grants, pool_owners};
 use crate::registry::Registry;
 use crate::registry::addresses::pools::{PendingPool, PoolId};
+use crate::registry::runtime_networks::DOCKER_IPAM_LABEL;
 use crate::schema::{PENDING_POOLS, access};
 use crate::{Error, schema, system};
 
@@ -33,43 +36,70 @@ impl Drop for TakenPools<'_> {
     }
 }
 
-/// Removes the pending pools for `spec`'s subnets from IPAM so that the new network can use them, and adds their ranges
-/// to `spec`. Returns the removed pools.
-pub(super) fn take_pools<'a>(cx: &'a Context, spec: &mut NetworkSpec) -> Result<TakenPools<'a>, Error> {
-    let reserved: BTreeSet<IpAddr> =
-        spec.gateways.iter().chain(spec.aux_addresses.values()).filter_map(|address| address.parse().ok()).collect();
-
+/// Removes the pools of a new network from IPAM so that it can use them, and adds their ranges to `spec`. Returns the
+/// removed pools.
+pub(super) fn take_pools<'a>(
+    cx: &'a Context,
+    grants: &Grants,
+    spec: &mut NetworkSpec,
+) -> Result<TakenPools<'a>, Error> {
     let mut registry = cx.registry.lock();
-    let mut taken: Vec<PendingPool> = Vec::new();
-    for subnet in &spec.subnets {
-        let candidates = registry
-            .runtimes
-            .pools
-            .values()
-            .filter(|pool| pool.id.subnet.to_string() == *subnet && !taken.contains(pool));
-        // If several pools share the subnet, prefer the one that reserved this network's gateway and auxiliary
-        // addresses.
-        let best = candidates.max_by_key(|pool| (pool.taken.is_subset(&reserved), !pool.taken.is_empty(), pool.since));
-        if let Some(pool) = best {
-            taken.push(pool.clone());
-        }
-    }
-    taken.sort_by_key(|pool| pool.since);
+    let taken = find_pools(&registry, grants, spec);
 
     *spec = merge_repeated_subnets(spec);
     for pool in &taken {
-        registry.runtimes.pools.remove(&pool.id.to_string());
-        let holder = pool.id.holder()?;
-        for address in &pool.taken {
-            let _ = registry.addresses.allocator.release(&holder, *address);
-        }
-        registry.addresses.allocator.remove_network(&holder).map_err(Error::ipam(pool.id))?;
+        unregister_pool(&mut registry, &pool.id)?;
         if let Some(range) = pool.id.range {
             spec.ip_ranges.push(range.to_string());
         }
     }
     registry.runtimes.binding_pools.extend(taken.iter().map(|pool| pool.id));
     Ok(TakenPools { cx, pools: taken })
+}
+
+/// Returns the pools that Docker has requested for the subnets of `spec`, which lists a subnet once for each pool.
+fn find_pools(registry: &Registry, grants: &Grants, spec: &NetworkSpec) -> Vec<PendingPool> {
+    if spec.labels.contains_key(DOCKER_IPAM_LABEL) {
+        return Vec::new();
+    }
+
+    let subnets: Vec<IpNet> = spec.subnets.iter().filter_map(|subnet| subnet.parse().ok()).collect();
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+    for &subnet in &subnets {
+        if !seen.insert(subnet) {
+            continue;
+        }
+
+        let count = subnets.iter().filter(|other| **other == subnet).count();
+        let granted = grants.in_subnet(subnet);
+        if granted.is_empty() || granted.len() > count {
+            found.extend(guess_pools(registry, spec, subnet, count));
+            continue;
+        }
+
+        for grant in granted.iter().filter(|grant| grant.source != PoolSource::Network) {
+            // The pool may have expired, or have been taken or released for another network that asked for it too.
+            let pending = registry.runtimes.pools.get(&grant.id.to_string()).cloned();
+            found.push(pending.unwrap_or_else(|| PendingPool::new(grant.id, grant.source == PoolSource::Default)));
+        }
+    }
+    found
+}
+
+/// Returns the `count` pending pools in `subnet` that are most likely to be those of `spec`.
+///
+/// Docker 20.10 asks for an address space only once, so its creations cannot be told apart. If the guess is wrong,
+/// [`super::ranges`] corrects it as soon as Docker lists the network.
+fn guess_pools(registry: &Registry, spec: &NetworkSpec, subnet: IpNet, count: usize) -> Vec<PendingPool> {
+    let reserved: BTreeSet<IpAddr> =
+        spec.gateways.iter().chain(spec.aux_addresses.values()).filter_map(|address| address.parse().ok()).collect();
+
+    let mut pools: Vec<_> = registry.runtimes.pools.values().filter(|pool| pool.id.subnet == subnet).cloned().collect();
+    pools.sort_by_key(|pool| Reverse((pool.taken.is_subset(&reserved), !pool.taken.is_empty(), pool.since)));
+    pools.truncate(count);
+    pools.sort_by_key(|pool| pool.since);
+    pools
 }
 
 /// Merges the entries of a subnet that Docker lists once for each of its ranges.
@@ -130,25 +160,27 @@ pub(super) fn save_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
     access::commit_to(&*cx.local, "save pool", pool.id, txn)
 }
 
-pub(super) fn drop_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
-    access::commit_to(&*cx.local, "delete pool", pool.id, Txn::new().delete(pool.id.key()))?;
+fn drop_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
+    access::commit_to(&*cx.local, "delete pool", id, Txn::new().delete(id.key()))?;
+    unregister_pool(&mut cx.registry.lock(), id)
+}
 
-    let holder = pool.id.holder()?;
-    let mut registry = cx.registry.lock();
-    let Some(known) = registry.runtimes.pools.remove(&pool.id.to_string()) else { return Ok(()) };
-    for address in known.taken {
-        let _ = registry.addresses.allocator.release(&holder, address);
-    }
-    registry.addresses.allocator.remove_network(&holder).map_err(Error::ipam(pool.id))
+/// Releases a pending pool. Does nothing if the pool belongs to a network.
+pub(crate) fn release_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
+    let is_pending = cx.registry.lock().runtimes.pools.contains_key(&id.to_string());
+    if is_pending { drop_pool(cx, id) } else { Ok(()) }
 }
 
 /// Loads pending pools at startup, and deletes those that now belong to a network. Networks must be loaded first.
 pub(crate) fn load(cx: &Context) -> Result<(), Error> {
+    // A network that Docker is still creating can have the same pool as one that exists.
+    let awaited = grants::all_pools(cx);
     let all: Vec<PendingPool> = schema::list(cx.local.as_ref(), PENDING_POOLS)?;
     for pool in all {
-        match pool_owners::network_of_pool(cx, &pool.id) {
-            Some(_) => delete_pool_records(cx, std::iter::once(pool.id))?,
-            None => register_pool(&mut cx.registry.lock(), pool),
+        if awaited.contains(&pool.id) || pool_owners::network_of_pool(cx, &pool.id).is_none() {
+            register_pool(&mut cx.registry.lock(), pool);
+        } else {
+            delete_pool_records(cx, std::iter::once(pool.id))?;
         }
     }
     Ok(())
@@ -170,46 +202,36 @@ pub(crate) fn sweep(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> 
     for pool in stale {
         findings.push(Finding::new(FindingCode::UnusedResource, Subject::Pool, pool.id, "unused address pool"));
         if !dry_run {
-            drop_pool(cx, &pool)?;
+            drop_pool(cx, &pool.id)?;
         }
+    }
+    if !dry_run {
+        grants::sweep(cx);
     }
     Ok(findings)
 }
 
-/// Claims a gateway or auxiliary address in a pending pool.
-///
-/// Such an address belongs to a LAN device, so it is not a conflict if a probe found it or another network reserves it.
-pub(super) fn claim_static(
-    registry: &mut Registry,
-    holder: &Name,
-    id: &PoolId,
-    address: IpAddr,
-) -> ipam::Result<ipam::Claim> {
-    // Docker requests a gateway for each range of a subnet, and they usually have the same one.
-    let is_pending = registry.runtimes.pools.values().any(|pool| pool.taken.contains(&address));
-    match registry.addresses.allocator.claim(holder, address) {
-        Err(ipam::Error::InUse { .. }) if is_pending => Ok(ipam::Claim { address, subnet: id.subnet }),
-        Err(ipam::Error::InUse {
-            by: Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::ExternalDevice(_),
-            ..
-        }) => Ok(ipam::Claim { address, subnet: id.subnet }),
-        claimed => claimed,
-    }
-}
-
-/// Adds a pool and its reserved addresses to IPAM. Failures are logged.
+/// Adds a pool and its reserved addresses to IPAM, unless it is pending already. Failures are logged.
 fn register_pool(registry: &mut Registry, pool: PendingPool) {
-    let spec = pool.id.spec();
     let Ok(holder) = pool.id.holder() else { return };
-    if let Err(error) = registry.addresses.allocator.add_network(holder.clone(), &[spec]) {
-        tracing::warn!(pool = %pool.id, %error, "failed to restore an address pool");
+    if registry.runtimes.pools.contains_key(&pool.id.to_string()) {
         return;
     }
 
-    for address in &pool.taken {
-        if let Err(error) = claim_static(registry, &holder, &pool.id, *address) {
-            tracing::warn!(pool = %pool.id, %address, %error, "failed to restore a pool's address reservation");
-        }
+    // Unlike an addition, an update accepts a reserved address that an endpoint has taken in the meantime.
+    let allocator = &mut registry.addresses.allocator;
+    let added = allocator.add_network(holder.clone(), &[pool.id.spec()]);
+    if let Err(error) = added.and_then(|()| allocator.update_network(&holder, &[pool.spec()])) {
+        tracing::warn!(pool = %pool.id, %error, "failed to restore an address pool");
+        return;
     }
     registry.runtimes.put_pool(pool);
+}
+
+/// Removes a pool and its reserved addresses from IPAM, if it is pending.
+pub(super) fn unregister_pool(registry: &mut Registry, id: &PoolId) -> Result<(), Error> {
+    if registry.runtimes.pools.remove(&id.to_string()).is_none() {
+        return Ok(());
+    }
+    registry.addresses.allocator.remove_network(&id.holder()?).map_err(Error::ipam(id))
 }

@@ -4,17 +4,18 @@
 //! Until a network takes it over, a pool is saved in the local store (`runtime-pool/<id>/`) with its gateway and
 //! auxiliary addresses.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use model::{Container, ErrorCode, Name, Network};
+use model::{Container, ErrorCode, Network};
 use parking_lot::MutexGuard;
+use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
+use crate::docker::grants::{CreationId, Grant, Grants};
 use crate::docker::offer::AddressRequest;
-use crate::docker::{definition, offer, pending_pools, pool_owners, runtime_names};
+use crate::docker::{definition, grants, offer, pending_addresses, pending_pools, pool_owners, runtime_names};
 use crate::interfaces::host_ip;
 use crate::managers::set::Managers;
 use crate::networks::arrival;
@@ -41,6 +42,8 @@ pub struct PoolRequest {
     pub range: Option<String>,
     /// Whether to choose an IPv6 subnet when `subnet` is `None`.
     pub ipv6: bool,
+    /// The creation that the pool is for, which [`crate::RuntimeNetwork::creation`] names again.
+    pub creation: Option<CreationId>,
 }
 
 /// An address pool granted to a container runtime.
@@ -55,7 +58,8 @@ pub struct Pool {
 }
 
 /// The origin of a pool's subnet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum PoolSource {
     /// The user specified the subnet.
     Given,
@@ -69,6 +73,14 @@ pub enum PoolSource {
 ///
 /// A pool that a network already has is granted too, because the future network may be joining that one.
 pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, Error> {
+    let pool = choose_pool(cx, request)?;
+    if let Some(creation) = request.creation {
+        grants::record(cx, creation, Grant { id: pool.id, source: pool.source })?;
+    }
+    Ok(pool)
+}
+
+fn choose_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, Error> {
     let requested = match &request.subnet {
         Some(subnet) => {
             let text = request.range.as_ref().map_or_else(|| subnet.clone(), |range| format!("{subnet},{range}"));
@@ -87,11 +99,12 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
             return pool_of(&network, requested, request.ipv6);
         }
     }
-    add_pending_pool(cx, requested, request.ipv6)
+    add_pending_pool(cx, requested, request)
 }
 
 /// Reserves the `requested` pool, or else a free default one, until a network takes it over.
-fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Result<Pool, Error> {
+fn add_pending_pool(cx: &Context, requested: Option<PoolId>, request: &PoolRequest) -> Result<Pool, Error> {
+    let grants = Grants::of(cx, request.creation);
     let source = if requested.is_some() { PoolSource::Given } else { PoolSource::Default };
     let mut avoid = if requested.is_none() { host_ip::host_prefixes(cx)? } else { Vec::new() };
     let ula = pools::ula_prefix(system::entropy()?);
@@ -99,10 +112,11 @@ fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Resu
     // Another request can hand its pool to a network at any time, so the choice needs one view of both.
     let mut registry = lock_when_settled(cx, requested);
     let id = match requested {
+        Some(id) if request.creation.is_some() && id.range.is_none() => distinct_from_all(cx, &registry, &grants, id),
         Some(id) => distinct_from_placeholders(cx, &registry, id),
         None => {
             avoid.extend(held_subnets(cx, &registry));
-            let next = if ipv6 {
+            let next = if request.ipv6 {
                 registry.addresses.allocator.next_default_v6(ula, &avoid)
             } else {
                 // Avoid Docker's local default pools, because Docker allocates from them without consulting plugins.
@@ -115,23 +129,17 @@ fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Resu
         return Ok(Pool { id, gateway: None, source });
     }
 
-    let holder = id.holder()?;
-    let spec = id.spec();
-    registry.addresses.allocator.add_network(holder.clone(), &[spec]).map_err(Error::ipam_in(format!("pool {id}")))?;
-    let pool = PendingPool {
-        id,
-        taken: BTreeSet::new(),
-        since: system::uptime(),
-        is_default: requested.is_none(),
-        chosen_gateway: None,
-    };
+    registry
+        .addresses
+        .allocator
+        .add_network(id.holder()?, &[id.spec()])
+        .map_err(Error::ipam_in(format!("pool {id}")))?;
+    let pool = PendingPool::new(id, requested.is_none());
     registry.runtimes.put_pool(pool.clone());
     drop(registry);
 
     if let Err(error) = pending_pools::save_pool(cx, &pool) {
-        let mut registry = cx.registry.lock();
-        registry.runtimes.pools.remove(&id.to_string());
-        let _ = registry.addresses.allocator.remove_network(&holder);
+        pending_pools::unregister_pool(&mut cx.registry.lock(), &id)?;
         return Err(error);
     }
     Ok(Pool { id, gateway: None, source })
@@ -139,8 +147,8 @@ fn add_pending_pool(cx: &Context, requested: Option<PoolId>, ipv6: bool) -> Resu
 
 /// Locks the registry once no other network is being created with the `requested` pool.
 ///
-/// Docker's request to create a network names the subnets, but not the pools. If two networks asked for the same pool
-/// at once, nothing could tell them apart later, so the second waits and is then treated as if it had come afterward.
+/// Docker's requests for a gateway and for auxiliary addresses name only the pool. If two networks ask for the same
+/// pool at once, the second therefore waits, and is then treated as if it had come afterward.
 fn lock_when_settled(cx: &Context, requested: Option<PoolId>) -> MutexGuard<'_, Registry> {
     let Some(requested) = requested else { return cx.registry.lock() };
     let is_same = |id: &PoolId| id.subnet == requested.subnet && id.range == requested.range;
@@ -168,6 +176,21 @@ fn distinct_from_placeholders(cx: &Context, registry: &Registry, id: PoolId) -> 
         .unwrap_or(id)
 }
 
+/// Numbers `id`, which has no range, if Docker has it for any other network, even one that it is still creating.
+///
+/// The new network may join one that has ranges. Its pool then stands for those, and must not lead the containers of
+/// another network there.
+fn distinct_from_all(cx: &Context, registry: &Registry, grants: &Grants, id: PoolId) -> PoolId {
+    let networks = runtime_names::bound_networks_in(cx, registry);
+    let runtimes = &registry.runtimes;
+    let is_held = |id: &PoolId| {
+        let is_in_creation = runtimes.pools.contains_key(&id.to_string()) || runtimes.binding_pools.contains(id);
+        (is_in_creation && !grants.contains(id))
+            || networks.iter().any(|network| network.placeholders.contains(id) || network.pools.contains(id))
+    };
+    (id.serial..=u16::MAX).map(|serial| PoolId { serial, ..id }).find(|id| !is_held(id)).unwrap_or(id)
+}
+
 /// Returns the subnets of the pools that Docker holds, but that the allocator does not know: the placeholders of
 /// networks, and the pools of the networks that are being created.
 fn held_subnets(cx: &Context, registry: &Registry) -> Vec<IpNet> {
@@ -183,13 +206,6 @@ pub(super) fn default_ipv4_subnet(cx: &Context) -> Result<IpNet, Error> {
     avoid.extend(held_subnets(cx, &registry));
     let next = registry.addresses.allocator.next_default_global_v4(&avoid);
     next.map_err(Error::ipam_in("failed to choose a default subnet"))
-}
-
-/// Releases a pending pool. Does nothing if the pool belongs to a network.
-pub(crate) fn release_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
-    let pending = cx.registry.lock().runtimes.pools.get(&id.to_string()).cloned();
-    let Some(pool) = pending else { return Ok(()) };
-    pending_pools::drop_pool(cx, &pool)
 }
 
 /// Reserves `address`, or any free address in the pool, for a gateway or an endpoint. Returns it with the subnet's
@@ -220,13 +236,17 @@ pub(crate) fn request_address(
         // Docker requires a gateway. If the network has none, return the subnet address, which is never assigned.
         return match configured {
             Some(gateway) => cidr(gateway, length),
-            None => choose_placeholder(cx, id),
+            None => pending_addresses::choose_placeholder(cx, id),
         };
     };
     if runtime_networks::is_reserved(&network, address) {
         return cidr(address, length);
     }
 
+    // A numbered pool may be meant for another network on the subnet, which only the request to create it reveals.
+    if id.serial != 0 {
+        return reserve_in_pending_pool(cx, id, Some(address), gateway);
+    }
     Err(definition::other_gateway(&network, address))
 }
 
@@ -253,11 +273,13 @@ pub(crate) fn request_container_address(
 
     // While it creates a network that may join this one, Docker requests the auxiliary addresses in the same way.
     let is_pending = cx.registry.lock().runtimes.pools.contains_key(&id.to_string());
-    if is_pending
-        && let Some(address) = address
-        && runtime_networks::is_reserved(&network, address)
-    {
-        return cidr(address, id.subnet.prefix_len());
+    if is_pending && let Some(address) = address {
+        if runtime_networks::is_reserved(&network, address) {
+            return cidr(address, id.subnet.prefix_len());
+        }
+        if id.serial != 0 {
+            return reserve_in_pending_pool(cx, id, Some(address), false);
+        }
     }
 
     let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
@@ -274,17 +296,7 @@ pub(crate) fn release_address(cx: &Context, managers: &Managers, id: &PoolId, ad
         };
     }
 
-    let pool = {
-        let mut registry = cx.registry.lock();
-        let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else { return Ok(()) };
-        if !pool.taken.remove(&address) {
-            return Ok(());
-        }
-        let pool = pool.clone();
-        let _ = registry.addresses.allocator.release(&id.holder()?, address);
-        pool
-    };
-    pending_pools::save_pool(cx, &pool)
+    pending_addresses::release(cx, id, address)
 }
 
 /// Reserves an address in a pool that does not belong to a network yet.
@@ -293,96 +305,7 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
         // Recreate the pool, which was garbage collected or lost with this host's state.
         request_pool(cx, &PoolRequest { subnet: Some(id.to_string()), ..PoolRequest::default() })?;
     }
-
-    let is_automatic_gateway = gateway && address.is_none();
-    let has_placeholder = id.subnet.addr().is_ipv6() && id.subnet.prefix_len() < 127;
-    if is_automatic_gateway && has_placeholder && has_link_local_router(cx)? {
-        // Docker rejects a gateway outside the pool. Return the subnet address, which is never assigned, as a
-        // placeholder so that the network can choose the gateway.
-        return choose_placeholder(cx, id);
-    }
-
-    let holder = id.holder()?;
-    let mut registry = cx.registry.lock();
-    // If no gateway address was specified, use the LAN's router.
-    let router = registry.addresses.excluded.routers().iter().find(|router| id.subnet.contains(*router)).copied();
-    let address = if gateway { address.or(router) } else { address };
-    if let Some(address) = address
-        && registry.runtimes.pools.get(&id.to_string()).is_some_and(|pool| pool.taken.contains(&address))
-    {
-        return cidr(address, id.subnet.prefix_len());
-    }
-
-    let claimed = match address {
-        Some(address) => pending_pools::claim_static(&mut registry, &holder, id, address),
-        None => claim_any(&mut registry, &holder, id, gateway),
-    };
-    let claimed = claimed.map_err(Error::ipam_in(format!("pool {id}")))?;
-    let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else {
-        return Err(Error::Conflict(
-            ErrorCode::Busy,
-            format!("pool {id} was released by a concurrent request; hint: try again"),
-        ));
-    };
-    pool.taken.insert(claimed.address);
-    if gateway {
-        pool.chosen_gateway = is_automatic_gateway.then_some(claimed.address);
-    }
-    let pool = pool.clone();
-    drop(registry);
-
-    pending_pools::save_pool(cx, &pool)?;
-    Ok(claimed.cidr())
-}
-
-/// Returns the subnet's own address in place of a gateway, and records that the user did not ask for it.
-fn choose_placeholder(cx: &Context, id: &PoolId) -> Result<IpNet, Error> {
-    let mut registry = cx.registry.lock();
-    let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else { return Ok(id.subnet) };
-    pool.chosen_gateway = Some(id.subnet.addr());
-    let pool = pool.clone();
-    drop(registry);
-
-    pending_pools::save_pool(cx, &pool)?;
-    Ok(id.subnet)
-}
-
-/// Returns whether a pending pool has `gateway` only because the user named none.
-pub(crate) fn has_chosen_gateway(cx: &Context, gateway: IpNet) -> bool {
-    let registry = cx.registry.lock();
-    let mut pools = registry.runtimes.pools.values();
-    pools.any(|pool| pool.id.subnet == gateway.trunc() && pool.chosen_gateway == Some(gateway.addr()))
-}
-
-/// Claims a free address in a pending pool. A `gateway` gets the subnet's first address if possible.
-fn claim_any(registry: &mut Registry, holder: &Name, id: &PoolId, gateway: bool) -> ipam::Result<ipam::Claim> {
-    // Dynamic allocation would skip the subnet's first address once a probe has found the router there.
-    if gateway
-        && id.range.is_none()
-        && let Some(first) = model::Subnet::bare(id.subnet).presumed_router()
-        && let Ok(claimed) = pending_pools::claim_static(registry, holder, id, first)
-    {
-        return Ok(claimed);
-    }
-
-    // Another host's network with this pool has already taken its gateway from the range, and may have used it up.
-    let shared = if gateway { pool_owners::gateway_of_pool(registry, id) } else { None };
-    if let Some(shared) = shared
-        && id.range.is_some_and(|range| range.contains(&shared))
-    {
-        return pending_pools::claim_static(registry, holder, id, shared);
-    }
-    match (registry.addresses.allocator.claim_dynamic_in(holder, &id.subnet), shared) {
-        (Err(_), Some(shared)) => pending_pools::claim_static(registry, holder, id, shared),
-        (claimed, _) => claimed,
-    }
-}
-
-/// Returns whether the host has an IPv6 default route through a link-local address.
-fn has_link_local_router(cx: &Context) -> Result<bool, Error> {
-    let routes = cx.kernel.host_routes(None).map_err(Error::kernel("inspect", "the host's routes"))?;
-    let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
-    Ok(default.filter_map(|route| route.route.via).any(|via| via.is_ipv6() && plan::is_link_local(&via.into())))
+    cidr(pending_addresses::reserve(cx, id, address, gateway)?, id.subnet.prefix_len())
 }
 
 /// Returns the requested pool of an existing network, or its first pool in the address family.

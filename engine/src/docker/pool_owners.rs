@@ -42,15 +42,18 @@ fn is_used_by_docker(cx: &Context, registry: &Registry, network: &Network) -> bo
 
 /// Returns whether `network` is another host's LAN network, which leaves its pools free for this host's Docker.
 fn is_elsewhere(cx: &Context, registry: &Registry, network: &Network) -> bool {
-    !network.settings.driver.is_overlay()
-        && !address_space::originates_from(network, cx.records.origin())
-        && !is_used_by_docker(cx, registry, network)
+    is_lan_of_other_host(cx, network) && !is_used_by_docker(cx, registry, network)
+}
+
+fn is_lan_of_other_host(cx: &Context, network: &Network) -> bool {
+    !network.settings.driver.is_overlay() && !address_space::originates_from(network, cx.records.origin())
 }
 
 /// Returns the ready network that this host's Docker means by the pool, if any.
 pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
     let registry = cx.registry.lock();
-    let mut owners: Vec<&Network> = registry.ready_networks().filter(|network| has_pool(network, id)).collect();
+    let pool = id.unnumbered();
+    let mut owners: Vec<&Network> = registry.ready_networks().filter(|network| has_pool(network, &pool)).collect();
 
     // A network that Docker is creating may have other reserved addresses than another host's.
     if registry.runtimes.pools.contains_key(&id.to_string()) {
@@ -61,7 +64,7 @@ pub(super) fn network_of_pool(cx: &Context, id: &PoolId) -> Option<Network> {
 
 /// Returns the gateway of a network that has the pool.
 pub(super) fn gateway_of_pool(registry: &Registry, id: &PoolId) -> Option<IpAddr> {
-    let owner = registry.ready_networks().find(|network| has_pool(network, id))?;
+    let owner = registry.ready_networks().find(|network| has_pool(network, &id.unnumbered()))?;
     owner.subnet_of(id.subnet.addr())?.gateway
 }
 
@@ -78,7 +81,8 @@ pub(super) fn check_unused(cx: &Context, definition: &Definition, joined: Option
     others.retain(|other| joined.is_none_or(|joined| joined.id != other.id) && !is_elsewhere(cx, &registry, other));
 
     for pool in definition.given_pools() {
-        let Some(Network { name, .. }) = others.iter().find(|other| has_pool(other, &pool)) else { continue };
+        let Some(other) = others.iter().find(|other| has_pool(other, &pool)) else { continue };
+        let name = &other.name;
         let sharing = if definition.spec.driver == "overlay" {
             "choose another subnet"
         } else if definition.dhcp {
@@ -86,10 +90,11 @@ pub(super) fn check_unused(cx: &Context, definition: &Definition, joined: Option
         } else {
             "to share the subnet, give each network its own --ip-range"
         };
-        let message = format!(
-            "subnet {pool} is already used by network {name}; hint: {sharing}; to use the existing network, add -o \
-             network={name}"
-        );
+        let mut message = format!("subnet {pool} is already used by network {name}; hint: {sharing}");
+        let wants_guard = definition.has_guard() || joined.is_some_and(|joined| joined.settings.guard);
+        if other.settings.guard || !wants_guard {
+            message.push_str(&format!("; to use the existing network, add -o network={name}"));
+        }
         return Err(Error::Conflict(ErrorCode::SubnetOverlap, message));
     }
     Ok(())
@@ -99,12 +104,24 @@ pub(super) fn check_unused(cx: &Context, definition: &Definition, joined: Option
 pub(super) fn check_distinct(cx: &Context, network: &Network) -> Result<(), Error> {
     let registry = cx.registry.lock();
     let used = sharing_a_pool(&registry, network).find(|other| is_used_by_docker(cx, &registry, other));
-    let Some(Network { name, .. }) = used else { return Ok(()) };
+    let Some(used) = used else { return Ok(()) };
 
-    let message = format!(
-        "Docker cannot use both {} and {name} on one host, because they have the same subnet and IP range; hint: to \
-         use the network that this host has, add -o network={name}",
-        network.name
+    let (new, name) = (&network.name, &used.name);
+    // An update of the range would not help, because a network keeps the pools that it was created with.
+    let mut message = format!(
+        "Docker cannot use both {new} and {name} on one host, because they have the same subnet and IP range; hint: \
+         remove network {new}, and create it again with an --ip-range of its own"
     );
+    if used.settings.guard || !network.settings.guard {
+        message.push_str(&format!("; to use the network that this host has, add -o network={name}"));
+    }
     Err(Error::Conflict(ErrorCode::SubnetOverlap, message))
+}
+
+/// Returns whether only Docker's network `id` keeps this host's Docker from having a network of its own with the pools
+/// of `network`.
+pub(super) fn is_only_borrowed_by(cx: &Context, id: &str, network: &Network) -> bool {
+    let registry = cx.registry.lock();
+    let mut others = registry.runtimes.bindings.values().filter(|binding| binding.id != id);
+    is_lan_of_other_host(cx, network) && others.all(|binding| binding.network != network.id)
 }

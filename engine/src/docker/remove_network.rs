@@ -34,11 +34,7 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Res
     }
 
     if let Some(binding) = binding::find_binding(cx, id) {
-        binding::delete_binding(cx, &binding)?;
-        let network = cx.registry.lock().networks.get(&binding.network).cloned();
-        if let Some(network) = &network {
-            collect_network(cx, managers, network);
-        }
+        leave_binding(cx, managers, &binding)?;
     }
 
     let Some(network) = runtime_networks::created_for(&cx.registry.lock(), id).cloned() else { return Ok(()) };
@@ -47,6 +43,16 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Res
         let removed = Binding { state: BindingState::Removed, ..Binding::new(Runtime::Docker, id, &network.id) };
         binding::write(cx, removed)?;
         return Err(error);
+    }
+    Ok(())
+}
+
+/// Deletes `binding`, and its network if that was only waiting for its last user to leave.
+pub(super) fn leave_binding(cx: &Context, managers: &Managers, binding: &Binding) -> Result<(), Error> {
+    binding::delete_binding(cx, binding)?;
+    let network = cx.registry.lock().networks.get(&binding.network).cloned();
+    if let Some(network) = &network {
+        collect_network(cx, managers, network);
     }
     Ok(())
 }

@@ -386,7 +386,8 @@ mod tests {
         // Docker 29 would remove the network from the container if this failed only in `Join`.
         let id = "d".repeat(64);
         let spec = model::NetworkSpec { driver: "overlay".into(), ..Default::default() };
-        let binding = crate::RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
+        let binding =
+            crate::RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec, creation: None };
         host.engine.runtimes().bind_network(&binding).unwrap();
         let created = host.engine.runtimes().create_endpoint(&id, &id, &crate::RuntimeEndpoint::default());
         assert_eq!(created.unwrap_err().code(), ErrorCode::Unsupported);

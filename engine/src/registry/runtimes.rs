@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use model::view::Finding;
-use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
+use model::{EndpointId, Handoff, Name, Network, NetworkId, NetworkSpec, Runtime};
 use serde::{Deserialize, Serialize};
 
 use crate::registry::addresses::pools::{PendingPool, PendingPools, PoolId};
@@ -24,6 +24,10 @@ pub(crate) struct Binding {
     pub(crate) placeholders: Vec<PoolId>,
     #[serde(default, skip_serializing_if = "BindingState::is_confirmed")]
     pub(crate) state: BindingState,
+    /// The network that could not be created, because the store was unreachable. It replaces a tentative binding if
+    /// the names turn out to differ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) postponed: Option<Box<NetworkSpec>>,
 }
 
 impl Binding {
@@ -36,6 +40,7 @@ impl Binding {
             name: None,
             placeholders: Vec::new(),
             state: BindingState::Confirmed,
+            postponed: None,
         }
     }
 }

@@ -149,7 +149,7 @@ impl TestHost {
     pub(crate) fn attach_docker(&self, network: &Network) -> String {
         let [id, endpoint] = ["d", "e"].map(|digit| digit.repeat(64));
         let spec = NetworkSpec { driver: network.settings.driver.kind().to_string(), ..NetworkSpec::default() };
-        let request = RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
+        let request = RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec, creation: None };
         self.engine.runtimes().bind_network(&request).unwrap();
         self.engine.runtimes().create_endpoint(&id, &endpoint, &RuntimeEndpoint::default()).unwrap();
         endpoint

@@ -246,7 +246,7 @@ fn prune_keeps_network_bound_by_remote_runtime() {
     let b = cluster.hosts[1].engine();
     let id = "d".repeat(64);
     let network = spec("overlay", "", &["10.9.0.0/24"], &[]);
-    let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
+    let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: network, creation: None };
     b.runtimes().bind_network(&binding).unwrap();
     let pruned = a.prune_networks().unwrap();
     assert!(pruned.removed.is_empty(), "{pruned:?}");
@@ -267,8 +267,12 @@ fn join_recreates_deleted_parent() {
     // On host b, the VLAN interface was created manually.
     let tag = VlanTag { id: 20.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
     b.kernel.add_host_link("eth0.20", ObservedKind::Vlan(tag));
-    let binding =
-        RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
+    let binding = RuntimeNetwork {
+        id: "d".repeat(64),
+        existing: Some("n".into()),
+        spec: spec("macvlan", "", &[], &[]),
+        creation: None,
+    };
     let engine = b.engine();
     engine.runtimes().bind_network(&binding).unwrap();
     let endpoint = "e".repeat(64);

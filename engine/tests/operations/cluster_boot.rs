@@ -115,7 +115,7 @@ fn docker_container_gets_its_address_without_the_store() {
         let host = &cluster.hosts[0];
         cluster.overlay("n", subnets, &[]);
         let spec = spec("overlay", "", subnets, &[]);
-        let binding = RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec };
+        let binding = RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec, creation: None };
         host.engine().runtimes().bind_network(&binding).unwrap();
         let start = |id: &str| {
             let addr = has_ipam_driver.then(|| host.engine().runtimes().request_address(&pool, None, false).unwrap());
@@ -160,7 +160,7 @@ fn docker_container_keeps_its_address_if_the_store_stopped_first() {
         let spec = spec("overlay", "", subnets, &[]);
         host.engine()
             .runtimes()
-            .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec })
+            .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec, creation: None })
             .unwrap();
         let start = |id: &str| {
             let address = host.engine().runtimes().request_container_address(&pool, None, &[]).unwrap();

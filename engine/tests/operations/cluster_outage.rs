@@ -55,8 +55,12 @@ fn attach_waits_for_store_after_boot() {
     let cluster = Cluster::new(1);
     let a = &cluster.hosts[0];
     cluster.overlay("n", NET, &[]);
-    let binding =
-        RuntimeNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+    let binding = RuntimeNetwork {
+        id: "d0c0".repeat(16),
+        existing: Some("n".into()),
+        spec: spec("overlay", "", NET, &[]),
+        creation: None,
+    };
     a.engine().runtimes().bind_network(&binding).unwrap();
     a.stop();
     a.connection.set(Condition::Disconnected);
@@ -224,8 +228,12 @@ fn docker_starts_containers_during_outage() {
         let cluster = Cluster::new(2);
         let [a, b] = &cluster.hosts[..] else { unreachable!() };
         cluster.overlay("n", NET, &[]);
-        let binding =
-            RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+        let binding = RuntimeNetwork {
+            id: NETWORK.into(),
+            existing: Some("n".into()),
+            spec: spec("overlay", "", NET, &[]),
+            creation: None,
+        };
         a.engine().runtimes().bind_network(&binding).unwrap();
         let start = |container: &str| {
             let address = a.engine().runtimes().request_address(&pool, None, false)?;
@@ -309,7 +317,10 @@ fn dhcp_address_is_reused_during_outage() {
     let responder = Arc::clone(&server);
     a.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().unwrap().respond(frame));
     let lan = spec("macvlan", "n", &[], &[("parent", "eth0"), ("dhcp", "true")]);
-    a.engine().runtimes().bind_network(&RuntimeNetwork { id: network.clone(), existing: None, spec: lan }).unwrap();
+    a.engine()
+        .runtimes()
+        .bind_network(&RuntimeNetwork { id: network.clone(), existing: None, spec: lan, creation: None })
+        .unwrap();
     let requested = RuntimeEndpoint { mac: "02:00:00:00:00:07".parse().ok(), ..RuntimeEndpoint::default() };
     let previous = a.engine().runtimes().create_endpoint(&network, "c", &requested).unwrap();
     let any = RuntimeEndpoint::default();
@@ -342,8 +353,12 @@ fn static_address_stays_reserved_during_outage() {
         let cluster = Cluster::new(1);
         let a = &cluster.hosts[0];
         cluster.overlay("n", NET, &[]);
-        let binding =
-            RuntimeNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+        let binding = RuntimeNetwork {
+            id: network.clone(),
+            existing: Some("n".into()),
+            spec: spec("overlay", "", NET, &[]),
+            creation: None,
+        };
         a.engine().runtimes().bind_network(&binding).unwrap();
         let start = |container: &str, ip: Option<&str>| {
             let address = a.engine().runtimes().request_address(&pool, ip.map(|ip| ip.parse().unwrap()), false)?;

@@ -368,8 +368,12 @@ fn attach_is_retried_after_lost_response() {
     cluster.overlay("n", NET, &[]);
     let network = "d0c0".repeat(16);
     let pool = NET[0].parse().unwrap();
-    let binding =
-        RuntimeNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
+    let binding = RuntimeNetwork {
+        id: network.clone(),
+        existing: Some("n".into()),
+        spec: spec("overlay", "", NET, &[]),
+        creation: None,
+    };
     a.engine().runtimes().bind_network(&binding).unwrap();
     for (takes_effect, last) in [(false, 10), (true, 20)] {
         let during_election = |operation: &(dyn Fn() + Sync)| {

@@ -27,7 +27,8 @@ impl TestNetwork {
         for host in hosts {
             testkit::until!(host.has_network(self.name));
             let spec = spec(self.driver, "", self.subnets, &[]);
-            let binding = RuntimeNetwork { id: self.docker_id(), existing: Some(self.name.into()), spec };
+            let binding =
+                RuntimeNetwork { id: self.docker_id(), existing: Some(self.name.into()), spec, creation: None };
             host.engine().runtimes().bind_network(&binding).unwrap();
         }
     }

@@ -125,7 +125,7 @@ fn docker_attach_cost_is_independent_of_endpoints() {
         let id = "d0c0".repeat(16);
         let endpoint = "e0".repeat(32);
         let spec = spec(driver, "", &["10.250.0.0/22"], options);
-        let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec };
+        let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec, creation: None };
         fixture.engine.runtimes().bind_network(&binding).unwrap();
         let start_and_stop = |fixture: &mut TestEngine| {
             let request = RuntimeEndpoint { addr: "10.250.3.9/22".parse().ok(), ..RuntimeEndpoint::default() };

@@ -22,7 +22,12 @@ fn lan(driver: &str, size: u8) -> (TestEngine, Arc<Mutex<Server>>) {
     let (fixture, server) = with_dhcp_server();
     server.lock().unwrap().pool = (100..100 + size).map(|last| [192, 0, 2, last].into()).collect();
     fixture.create(&spec(driver, "n", &["192.0.2.0/24"], DHCP)).unwrap();
-    let docker = RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec(driver, "", &[], &[]) };
+    let docker = RuntimeNetwork {
+        id: "d".repeat(64),
+        existing: Some("n".into()),
+        spec: spec(driver, "", &[], &[]),
+        creation: None,
+    };
     fixture.engine.runtimes().bind_network(&docker).unwrap();
     (fixture, server)
 }

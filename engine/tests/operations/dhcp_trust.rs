@@ -76,8 +76,12 @@ fn docker_gets_no_leased_routes_into_other_networks() {
     let fixture = with_capturing_server(&[]);
     let engine = &fixture.engine;
     let endpoint = "e".repeat(64);
-    let network =
-        RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
+    let network = RuntimeNetwork {
+        id: "d".repeat(64),
+        existing: Some("n".into()),
+        spec: spec("macvlan", "", &[], &[]),
+        creation: None,
+    };
     engine.runtimes().bind_network(&network).unwrap();
     engine.runtimes().create_endpoint(&network.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
     let joined = engine.runtimes().join_endpoint(&endpoint, &fixture.sandbox("app").path).unwrap();

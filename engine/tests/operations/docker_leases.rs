@@ -22,7 +22,7 @@ fn create(engine: &Engine, id: &str, driver: &str, subnet: Option<&str>) {
         .request_pool(&PoolRequest { subnet: subnet.map(Into::into), ..PoolRequest::default() })
         .unwrap();
     let spec = spec(driver, "", &[&pool.id.subnet.to_string()], DHCP);
-    engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
+    engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec, creation: None }).unwrap();
     engine.runtimes().name_network(id, &Container::field("lan").unwrap()).unwrap();
 }
 
@@ -216,7 +216,10 @@ fn pool_of_a_network_that_waits_for_its_dhcp_server_goes_to_no_other_network() {
     let spec = spec("macvlan", "", &[&first.subnet.to_string()], DHCP);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            engine.runtimes().bind_network(&RuntimeNetwork { id: "one".into(), existing: None, spec }).unwrap()
+            engine
+                .runtimes()
+                .bind_network(&RuntimeNetwork { id: "one".into(), existing: None, spec, creation: None })
+                .unwrap()
         });
         waiting.recv().unwrap();
         let second = engine.runtimes().request_pool(&PoolRequest::default()).map(|pool| pool.id.subnet);

@@ -40,7 +40,7 @@ fn send_request(fixture: &TestEngine, driver: &str, request_index: usize) -> Res
         1 => engine.runtimes().request_address(&pool(), Some(gateway), true).map(drop),
         2 => engine
             .runtimes()
-            .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network })
+            .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network, creation: None })
             .map(drop),
         3 => engine.runtimes().request_address(&pool(), Some(address), false).map(drop),
         4 => engine.runtimes().create_endpoint(NETWORK, ENDPOINT, &requested).map(drop),
@@ -137,7 +137,11 @@ fn overlay_requests_are_retryable_with_shared_store() {
 fn missing_parent_is_reported_before_the_join() {
     let fixture = TestEngine::new();
     let spec = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
-    fixture.engine.runtimes().bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec }).unwrap();
+    fixture
+        .engine
+        .runtimes()
+        .bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec, creation: None })
+        .unwrap();
     fixture.kernel().remove_host_link("eth0");
     let error = fixture.engine.runtimes().create_endpoint(NETWORK, ENDPOINT, &RuntimeEndpoint::default()).unwrap_err();
     assert_eq!(error.code(), model::ErrorCode::ParentNotFound);
@@ -273,7 +277,7 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
         fixture
             .engine
             .runtimes()
-            .bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec: network })
+            .bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec: network, creation: None })
             .unwrap();
     }
     let addresses = ["10.1.0.22", "10.1.0.140"];

@@ -105,7 +105,7 @@ fn errors_and_commands_use_container_names() {
 /// Creates the Docker network `id` without a name.
 fn create_docker_network(engine: &Engine, id: &str, driver: &str, subnet: &str, options: &[(&str, &str)]) {
     let spec = spec(driver, "", &[subnet], options);
-    engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
+    engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec, creation: None }).unwrap();
 }
 
 #[test]

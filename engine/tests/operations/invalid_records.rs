@@ -71,8 +71,12 @@ impl Host {
         let endpoints = vec![EndpointSpec { network: "vlan".into(), ..named("c") }];
         let request = SandboxRequest { name: "c".into(), pid, endpoints, ..SandboxRequest::default() };
         fixture.engine.create_sandbox(Caller::ROOT, &request).unwrap();
-        let docker =
-            RuntimeNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
+        let docker = RuntimeNetwork {
+            id: "d".repeat(64),
+            existing: Some("vlan".into()),
+            spec: spec("macvlan", "", &[], &[]),
+            creation: None,
+        };
         fixture.engine.runtimes().bind_network(&docker).unwrap();
         fixture.engine.runtimes().create_endpoint(&docker.id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
         let pool = PoolRequest { subnet: Some("10.3.0.0/24".into()), ..PoolRequest::default() };

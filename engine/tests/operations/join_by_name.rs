@@ -82,8 +82,12 @@ impl Create {
             pools.push(pool);
         }
         spec.labels.extend(spec.name.is_empty().then(|| (DOCKER_PROVISIONAL_LABEL.into(), String::new())));
-        let bound =
-            engine.runtimes().bind_network(&RuntimeNetwork { id: id.into(), existing: existing.map(Into::into), spec });
+        let bound = engine.runtimes().bind_network(&RuntimeNetwork {
+            id: id.into(),
+            existing: existing.map(Into::into),
+            spec,
+            creation: None,
+        });
         bound.map(drop).inspect_err(|_| pools.iter().for_each(|pool| engine.runtimes().release_pool(pool).unwrap()))
     }
 
@@ -411,7 +415,7 @@ fn network_is_found_although_the_watch_has_yet_to_deliver_it() {
         client
             .engine()
             .runtimes()
-            .bind_network(&RuntimeNetwork { id: name.into(), existing: Some(name.into()), spec })
+            .bind_network(&RuntimeNetwork { id: name.into(), existing: Some(name.into()), spec, creation: None })
             .map(drop)
     };
     let request_pool = |name: &str| {

@@ -38,7 +38,12 @@ pub(crate) fn connect_docker(
 ) -> Link {
     let id = network.repeat(64);
     let driver = fixture.engine.network(network).unwrap().driver.to_string();
-    let docker = RuntimeNetwork { id: id.clone(), existing: Some(network.into()), spec: spec(&driver, "", &[], &[]) };
+    let docker = RuntimeNetwork {
+        id: id.clone(),
+        existing: Some(network.into()),
+        spec: spec(&driver, "", &[], &[]),
+        creation: None,
+    };
     fixture.engine.runtimes().bind_network(&docker).unwrap();
     let request = RuntimeEndpoint { sysctls: "net.ipv4.conf.IFNAME.arp_ignore=2".into(), ..RuntimeEndpoint::default() };
     let assigned = fixture.engine.runtimes().create_endpoint(&id, network, &request).unwrap();

@@ -321,7 +321,7 @@ fn docker_ipam_must_reserve_floating_ips() {
             fixture.create(&spec).unwrap();
         }
         spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
-        let mut request = RuntimeNetwork { id: "d".repeat(64), existing, spec };
+        let mut request = RuntimeNetwork { id: "d".repeat(64), existing, spec, creation: None };
         let error = fixture.engine.runtimes().bind_network(&request).unwrap_err();
         assert!(error.to_string().contains("--aux-address"), "{error}");
         request.spec.aux_addresses.insert("vip".into(), "10.1.0.9".into());

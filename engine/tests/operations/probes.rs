@@ -19,8 +19,12 @@ fn eth0() -> model::LinkName {
 
 /// Binds a Docker network to the existing network `n` and returns the Docker network ID.
 fn bind_docker(fixture: &TestEngine, subnets: &[&str]) -> String {
-    let network =
-        RuntimeNetwork { id: "d0c0".repeat(16), existing: Some("n".into()), spec: spec("macvlan", "", subnets, LAN) };
+    let network = RuntimeNetwork {
+        id: "d0c0".repeat(16),
+        existing: Some("n".into()),
+        spec: spec("macvlan", "", subnets, LAN),
+        creation: None,
+    };
     fixture.engine.runtimes().bind_network(&network).unwrap();
     network.id
 }

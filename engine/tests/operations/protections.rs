@@ -50,7 +50,8 @@ fn network(driver: &str, options: &[(&str, &str)]) -> NetworkSpec {
 
 /// Creates a Docker network that selects the network `existing`, or else creates or joins the one that `spec` names.
 fn bind(host: &TestHost, existing: Option<&str>, spec: &NetworkSpec) -> Result<(), Error> {
-    let request = RuntimeNetwork { id: "d".into(), existing: existing.map(Into::into), spec: spec.clone() };
+    let request =
+        RuntimeNetwork { id: "d".into(), existing: existing.map(Into::into), spec: spec.clone(), creation: None };
     host.engine().runtimes().bind_network(&request).map(drop)
 }
 

@@ -83,7 +83,11 @@ fn docker_pools_of_one_subnet_become_its_ranges() {
     }
     let gateways = vec!["10.1.0.1".into(); 2];
     let spec = NetworkSpec { gateways, ..spec("macvlan", "n", &[SUBNETS[0]; 2], LAN) };
-    fixture.engine.runtimes().bind_network(&RuntimeNetwork { id: "1".repeat(64), existing: None, spec }).unwrap();
+    fixture
+        .engine
+        .runtimes()
+        .bind_network(&RuntimeNetwork { id: "1".repeat(64), existing: None, spec, creation: None })
+        .unwrap();
     let next = |pool| fixture.engine.runtimes().request_address(pool, None, false).map(|address| address.to_string());
     let mut allocated = [next(&pools[0]).unwrap(), next(&pools[0]).unwrap()];
     allocated.sort();

@@ -1,7 +1,7 @@
 //! Tests that each host's Docker can have a LAN network of its own, although another host's has the same pool.
 
-use model::ErrorCode;
 use model::view::NetworkView;
+use model::{Container, ErrorCode};
 use trunkline_engine::transfer;
 
 use crate::assert_error;
@@ -166,4 +166,95 @@ fn namesake_joins_while_the_store_is_unreachable() {
     host.reconnect_store();
     start_container(host).unwrap();
     assert_eq!(stored_names(&cluster), ["hass"]);
+}
+
+/// Reports that the Docker network of `host` is called `name`, as happens whenever one of its containers starts.
+fn report_name(host: &TestHost, name: &str) -> Result<(), trunkline_engine::Error> {
+    host.engine().runtimes().name_network(&host.name, &Container::field(name).unwrap())
+}
+
+#[test]
+fn network_from_an_outage_is_created_once_the_store_is_back() {
+    for create in [lan(), macvlan(&["10.9.0.0/24,10.9.0.240/29"], &[]).with_gateway("10.9.0.1")] {
+        for restarts in [false, true] {
+            let cluster = cluster_with(&create);
+            let host = &cluster.hosts[1];
+            host.disconnect_store();
+            assert_eq!(create.run(host, "shop").unwrap_err().code(), ErrorCode::StoreUnreachable);
+            assert_eq!(start_container(host).unwrap_err().code(), ErrorCode::StoreUnreachable);
+
+            host.reconnect_store();
+            if restarts {
+                host.restart();
+            }
+            cluster.await_sync();
+            report_name(host, "shop").unwrap();
+            start_container(host).unwrap();
+            assert_eq!(stored_names(&cluster), ["hass", "shop"]);
+
+            let [own, other] = ["shop", "hass"].map(|name| host.engine().network(name).unwrap());
+            assert_eq!(own.subnets[0].subnet.ranges, other.subnets[0].subnet.ranges);
+            assert_eq!(cluster.records()[0].network, own.id);
+            down(host);
+            down(&cluster.hosts[0]);
+            assert_eq!(stored_names(&cluster), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn outage_is_not_blamed_on_another_network() {
+    let cluster = cluster_with(&lan());
+    let host = &cluster.hosts[1];
+    host.disconnect_store();
+    let error = macvlan(LAN, &[("mtu", "1400")]).send(host).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::StoreUnreachable);
+    assert!(!error.to_string().contains("hass"), "{error}");
+}
+
+#[test]
+fn binding_from_an_earlier_version_is_cured_by_down_and_up() {
+    let cluster = cluster_with(&lan());
+    let host = &cluster.hosts[1];
+    host.disconnect_store();
+    lan().send(host).unwrap();
+    host.reconnect_store();
+
+    host.stop();
+    let entry = host.local.list("runtime-network/").unwrap().0.remove(0);
+    let mut binding: serde_json::Value = serde_json::from_slice(&entry.value).unwrap();
+    binding.as_object_mut().unwrap().remove("postponed").unwrap();
+    host.local.commit(store::Txn::new().put(entry.key, binding.to_string())).unwrap();
+    host.start();
+    cluster.await_sync();
+
+    let error = report_name(host, "shop").unwrap_err();
+    assert_error(&error, ErrorCode::NetworkMismatch, &["docker compose down", "docker network rm shop"]);
+    assert!(!error.to_string().contains("hass"), "{error}");
+    down(host);
+    lan().run(host, "shop").unwrap();
+    start_container(host).unwrap();
+}
+
+#[test]
+fn no_hint_leads_from_a_guarded_network_to_one_without_a_guard() {
+    let host = &TestHost::standalone();
+    let guard = [("parent", "eth0"), ("guard", "true")];
+    host.engine().create_network(&spec("macvlan", "home", LAN, &guard[..1])).unwrap();
+    let guarded = macvlan(LAN, &guard[1..]);
+    let mut errors = vec![guarded.send(host).unwrap_err(), guarded.send_as(host, "id", Some("home")).unwrap_err()];
+
+    lan().send_as(host, "home", Some("home")).unwrap();
+    errors.push(guarded.send(host).unwrap_err());
+    host.engine().create_network(&spec("macvlan", "guest", LAN, &guard)).unwrap();
+    errors.push(lan().send_as(host, "guest", Some("guest")).unwrap_err());
+    for error in errors.iter().map(ToString::to_string) {
+        assert!(error.contains("--ip-range") && !error.contains("-o network") && !error.contains("omit"), "{error}");
+    }
+
+    host.engine().remove_network("guest").unwrap();
+    let mut guest = spec("macvlan", "guest", LAN, &guard);
+    guest.ip_ranges.push("10.9.0.240/29".into());
+    host.engine().create_network(&guest).unwrap();
+    macvlan(&["10.9.0.0/24,10.9.0.240/29"], &[]).send_as(host, "guest", Some("guest")).unwrap();
 }

@@ -96,6 +96,7 @@ fn docker_static_addresses_are_reused_last_after_restart() {
         id: "d0c0".repeat(16),
         existing: Some("n".into()),
         spec: spec("macvlan", "", &["192.0.2.0/29"], LAN),
+        creation: None,
     };
     fixture.engine.runtimes().bind_network(&network).unwrap();
     let start = |fixture: &TestEngine, container: &str, ip: Option<&str>| {

@@ -36,7 +36,12 @@ fn switching_stores_requires_import_and_keeps_endpoints() {
     host.engine().create_network(&spec("overlay", "n", &["10.9.0.0/24"], &[])).unwrap();
     host.attach("n", "c").unwrap();
     let id = "d".repeat(64);
-    let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: spec("overlay", "", &[], &[]) };
+    let binding = RuntimeNetwork {
+        id: id.clone(),
+        existing: Some("n".into()),
+        spec: spec("overlay", "", &[], &[]),
+        creation: None,
+    };
     host.engine().runtimes().bind_network(&binding).unwrap();
     host.engine().runtimes().create_endpoint(&id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
     let sandbox = host.sandbox("docker");

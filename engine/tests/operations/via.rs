@@ -41,7 +41,12 @@ fn docker_network_must_be_internal_and_use_trunklines_ipam() {
     let fixture = TestEngine::new();
     fixture.create(&private(&[("via", "10.9.0.2")])).unwrap();
     let bind = |spec| {
-        fixture.engine.runtimes().bind_network(&RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec })
+        fixture.engine.runtimes().bind_network(&RuntimeNetwork {
+            id: "d".repeat(64),
+            existing: Some("n".into()),
+            spec,
+            creation: None,
+        })
     };
     let external = NetworkSpec { internal: false, ..private(&[]) };
     assert_error(&bind(external).unwrap_err(), ErrorCode::InvalidOption, &["--internal"]);

@@ -9,10 +9,8 @@ use model::Container;
 use serde_json::json;
 
 use crate::wire::{AddressRequest, IpamData, PoolResponse, RequestPool};
-use crate::{Configuration, Error, Lookup, Response, Session, endpoint, naming, read, response};
+use crate::{Configuration, Error, Lookup, Response, Session, address_space, endpoint, naming, read, response};
 
-/// Name of Trunkline's address space, also used as the prefix of its pool IDs.
-pub(crate) const ADDRESS_SPACE: &str = "trunkline";
 /// The part of a pool ID that marks a default pool.
 ///
 /// If the Docker network joins one with another subnet, the pool's own subnet is free for any host to use. The mark
@@ -71,7 +69,7 @@ fn request_pool(engine: &Engine, session: &Session, body: &[u8]) -> Result<Respo
     }
 
     Ok(response(&PoolResponse {
-        id: format!("{ADDRESS_SPACE}/{mark}{}", pool.id),
+        id: format!("{}/{mark}{}", address_space::PREFIX, pool.id),
         pool: if is_hidden { NULL_POOL.to_owned() } else { subnet.to_string() },
         data,
     }))
@@ -80,7 +78,7 @@ fn request_pool(engine: &Engine, session: &Session, body: &[u8]) -> Result<Respo
 /// Restores a default pool that was reported as [`NULL_POOL`]. `CreateNetwork` has no pool IDs, so the pool's broadcast
 /// address takes the place of its gateway.
 pub(crate) fn reveal_pool(data: &mut IpamData) {
-    if data.space == ADDRESS_SPACE
+    if address_space::is_own(&data.space)
         && data.pool == NULL_POOL
         && let Ok(gateway) = data.gateway.parse::<IpNet>()
         && gateway.addr() == gateway.broadcast()
@@ -92,9 +90,10 @@ pub(crate) fn reveal_pool(data: &mut IpamData) {
 
 /// Converts Docker's pool request to the engine's type.
 pub(crate) fn pool_request(request: RequestPool) -> PoolRequest {
-    let RequestPool { pool, sub_pool, options, ipv6 } = request;
+    let RequestPool { space, pool, sub_pool, options, ipv6 } = request;
     let network = options.get("network").filter(|name| !name.is_empty()).cloned();
-    PoolRequest { network, subnet: normalize_prefix(pool), range: normalize_prefix(sub_pool), ipv6 }
+    let creation = address_space::creation(&space);
+    PoolRequest { network, subnet: normalize_prefix(pool), range: normalize_prefix(sub_pool), ipv6, creation }
 }
 
 /// Clears the host bits of a prefix. Docker before 25 accepts them, and its own IPAM driver ignores them.
@@ -107,7 +106,7 @@ fn normalize_prefix(text: String) -> Option<String> {
 
 pub(crate) fn pool(text: &str) -> Result<PoolId, Error> {
     let invalid = || Error::Value { field: "PoolID", value: text.into(), expected: "Trunkline pool ID" };
-    let id = text.strip_prefix(ADDRESS_SPACE).and_then(|rest| rest.strip_prefix('/')).ok_or_else(invalid)?;
+    let id = text.strip_prefix(address_space::PREFIX).and_then(|rest| rest.strip_prefix('/')).ok_or_else(invalid)?;
     id.strip_prefix(DEFAULT_POOL).or(id.strip_prefix(NETWORK_POOL)).unwrap_or(id).parse().map_err(|_| invalid())
 }
 

@@ -1,13 +1,14 @@
 //! Docker's remote network and IPAM driver protocols (`drivers/remote` and `ipams/remote` in libnetwork).
 //!
-//! To create a network, Docker requests a pool, a gateway and then the network. To attach a container, it requests an
-//! address, an endpoint and then a join.
+//! To create a network, Docker requests an address space, a pool, a gateway and then the network. To attach a
+//! container, it requests an address, an endpoint and then a join.
 //!
 //! Handlers must be idempotent, because the relay repeats a call if the daemon dies with it. They call Docker only
 //! through [`Lookup`], because Docker holds locks while it waits for the response. [`call`] is the entry point.
 
 #![forbid(unsafe_code)]
 
+mod address_space;
 mod endpoint;
 mod error;
 #[cfg(feature = "fuzzing")]

@@ -3,13 +3,12 @@
 use model::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::Plugin;
-use crate::ipam::ADDRESS_SPACE;
+use crate::{Plugin, address_space};
 
 /// The kind of a plugin method.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Method {
-    /// The method has no effect, and always has this response.
+    /// The method has no effect, and its response does not depend on the daemon.
     Constant(Value),
     /// The method reports something that has happened, and has this response. Docker neither repeats it nor acts on an
     /// error, so the daemon must get it eventually, but Docker need not wait.
@@ -60,9 +59,10 @@ impl Method {
             // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
             // parent's.
             "GetCapabilities" => Self::Constant(json!({ "RequiresMACAddress": false, "RequiresRequestReplay": false })),
-            "GetDefaultAddressSpaces" => Self::Constant(
-                json!({ "LocalDefaultAddressSpace": ADDRESS_SPACE, "GlobalDefaultAddressSpace": ADDRESS_SPACE }),
-            ),
+            "GetDefaultAddressSpaces" => {
+                let space = address_space::generate();
+                Self::Constant(json!({ "LocalDefaultAddressSpace": space, "GlobalDefaultAddressSpace": space }))
+            }
             "ReleaseAddress" | "ReleasePool" => Self::Notification(json!({})),
             // Pools and addresses that Docker does not go on to use expire.
             _ => Self::Request { is_critical: false, undo: None },

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use engine::CreationId;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
+
+use crate::address_space;
 
 /// Deserializes `null` as the default value.
 fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
@@ -37,6 +40,13 @@ request! {
         options as "Options": Map<String, Value>,
         ipv4 as "IPv4Data": Vec<IpamData>,
         ipv6 as "IPv6Data": Vec<IpamData>,
+    }
+}
+
+impl CreateNetwork {
+    /// Returns the creation for which Docker has requested the network's pools from Trunkline.
+    pub(crate) fn creation(&self) -> Option<CreationId> {
+        self.ipv4.iter().chain(&self.ipv6).find_map(|data| address_space::creation(&data.space))
     }
 }
 
@@ -114,6 +124,7 @@ pub(crate) struct JoinResponse {
 
 request! {
     RequestPool {
+        space as "AddressSpace": String,
         pool as "Pool": String,
         sub_pool as "SubPool": String,
         options as "Options": BTreeMap<String, String>,

@@ -99,7 +99,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
             host.add_manager(manager.clone());
             host.network(driver, "n", options);
             let spec = NetworkSpec { driver: driver.into(), ..NetworkSpec::default() };
-            let binding = RuntimeNetwork { id: "bound".into(), existing: Some("n".into()), spec };
+            let binding = RuntimeNetwork { id: "bound".into(), existing: Some("n".into()), spec, creation: None };
             host.engine.runtimes().bind_network(&binding).unwrap();
             let sandbox = host.kernel.add_namespace(Path::new(&format!("/proc/{}/ns/net", std::process::id())));
             let snapshot = || {

@@ -3,6 +3,7 @@
 //! The record is replaced in one conditional transaction, so concurrent updates are serialized and a crash leaves
 //! either version. An attach on another host is conditional on the same record, and retries with the new settings.
 
+pub(crate) mod original_ranges;
 pub(crate) mod rollout;
 mod safety;
 
@@ -99,10 +100,7 @@ fn try_edit(
     if !dry_run {
         advance_history(cx, &old, &mut new);
         commit(cx, managers, &old, &new, &entry)?;
-        let summary = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        if !changes.is_empty() {
-            cx.events.emit(EventKind::NETWORK_UPDATE, old.id.as_str(), old.name.as_str(), &[("changes", summary)]);
-        }
+        announce(cx, &old, &changes);
 
         // An endpoint may have been attached between the check and the commit. It keeps running.
         let late = safety::list_endpoints(cx, &old).unwrap_or_default();
@@ -111,6 +109,13 @@ fn try_edit(
         }
     }
     Ok(NetworkUpdated { id: old.id, changes, warnings })
+}
+
+fn announce(cx: &Context, network: &Network, changes: &[impl ToString]) {
+    if !changes.is_empty() {
+        let summary = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        cx.events.emit(EventKind::NETWORK_UPDATE, network.id.as_str(), network.name.as_str(), &[("changes", summary)]);
+    }
 }
 
 fn rejected(network: &Network, reason: &str) -> Error {

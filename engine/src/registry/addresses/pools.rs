@@ -46,6 +46,11 @@ impl PoolId {
         Self { subnet, range, serial: 0 }
     }
 
+    /// Returns the pool that this one is a placeholder for, or the pool itself if it has no serial number.
+    pub(crate) fn unnumbered(&self) -> Self {
+        Self::new(self.subnet, self.range)
+    }
+
     /// Returns the pool's configuration for the allocator.
     pub(crate) fn spec(&self) -> PoolSpec {
         PoolSpec { ranges: Vec::from_iter(self.range), ..PoolSpec::new(self.subnet) }
@@ -126,6 +131,19 @@ pub(crate) struct PendingPool {
     /// The gateway that was chosen because the user named none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) chosen_gateway: Option<IpAddr>,
+}
+
+impl PendingPool {
+    pub(crate) fn new(id: PoolId, is_default: bool) -> Self {
+        Self { id, taken: BTreeSet::new(), since: system::uptime(), is_default, chosen_gateway: None }
+    }
+
+    /// Returns the pool's configuration for the allocator. Its addresses are reserved rather than claimed, because
+    /// other networks on the LAN can have the same gateway and auxiliary addresses.
+    pub(crate) fn spec(&self) -> PoolSpec {
+        let aux = self.taken.iter().map(|address| (address.to_string(), *address)).collect();
+        PoolSpec { aux, ..self.id.spec() }
+    }
 }
 
 /// Pending pools, keyed by the string form of their [`PoolId`].

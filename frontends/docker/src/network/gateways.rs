@@ -30,6 +30,7 @@ pub(super) fn keep_only_named(engine: &Engine, session: &Session, request: &mut 
     let options = super::driver_options(&request.options)?;
     let has_declined = session.take_declined_gateway(&options);
     let is_internal = super::flag(&request.options, INTERNAL);
+    let creation = request.creation();
     for data in request.ipv4.iter_mut().chain(&mut request.ipv6) {
         let Ok(gateway) = data.gateway.parse::<IpNet>() else { continue };
         let has_option = is_named_by_option(&options, Family::of(gateway.addr()));
@@ -46,7 +47,7 @@ pub(super) fn keep_only_named(engine: &Engine, session: &Session, request: &mut 
                  gateway={address} if that is a router behind the tunnel"
             )));
         }
-        if super::is_foreign(data) || engine.runtimes().has_chosen_gateway(gateway) {
+        if super::is_foreign(data) || engine.runtimes().has_chosen_gateway(creation, gateway) {
             data.gateway.clear();
         }
     }
@@ -56,13 +57,14 @@ pub(super) fn keep_only_named(engine: &Engine, session: &Session, request: &mut 
 /// Clears each gateway at its subnet's own address with which Trunkline's IPAM driver leaves the choice to the network.
 /// One that the user has named stays, and gives a network on a LAN no gateway.
 pub(super) fn clear_placeholders(engine: &Engine, kind: DriverKind, request: &mut CreateNetwork) {
+    let creation = request.creation();
     for data in request.ipv4.iter_mut().chain(&mut request.ipv6) {
         let Ok(gateway) = data.gateway.parse::<IpNet>() else { continue };
         // On a point-to-point link, that address is usable (RFC 3021).
         if gateway != gateway.trunc() || gateway.prefix_len() + 1 == gateway.max_prefix_len() {
             continue;
         }
-        let is_chosen = engine.runtimes().has_chosen_gateway(gateway);
+        let is_chosen = engine.runtimes().has_chosen_gateway(creation, gateway);
         if kind == DriverKind::Overlay || Subnet::bare(gateway).is_tiny() || is_chosen {
             data.gateway.clear();
         }

@@ -10,9 +10,9 @@ use ipnet::IpNet;
 use model::{DriverKind, NetworkSpec};
 use serde_json::{Map, Value, json};
 
-use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
+use crate::ipam::NULL_POOL;
 use crate::wire::{CreateNetwork, IpamData, Reference};
-use crate::{Error, Lookup, Response, Session, endpoint, ipam, naming, parsed, read, response};
+use crate::{Error, Lookup, Response, Session, address_space, endpoint, ipam, naming, parsed, read, response};
 
 /// Option keys from libnetwork's `netlabel` package.
 const GENERIC: &str = "com.docker.network.generic";
@@ -143,6 +143,7 @@ pub(crate) fn network(kind: DriverKind, mut request: CreateNetwork) -> Result<Ru
         ipam::reveal_pool(data);
     }
 
+    let creation = request.creation();
     let mut options = driver_options(&request.options)?;
     let existing = options.remove(NETWORK);
     let name = options.remove(NAME).unwrap_or_default();
@@ -186,12 +187,12 @@ pub(crate) fn network(kind: DriverKind, mut request: CreateNetwork) -> Result<Ru
         spec.gateways.push(gateway.to_string());
     }
 
-    Ok(RuntimeNetwork { id: request.network, existing, spec })
+    Ok(RuntimeNetwork { id: request.network, existing, spec, creation })
 }
 
 /// Returns whether a subnet comes from an IPAM driver other than Trunkline's.
 fn is_foreign(data: &IpamData) -> bool {
-    data.space != ADDRESS_SPACE && !data.pool.is_empty() && data.pool != NULL_POOL
+    !address_space::is_own(&data.space) && !data.pool.is_empty() && data.pool != NULL_POOL
 }
 
 /// Rejects the definition of a new network if it cannot work with Docker.
@@ -203,7 +204,7 @@ fn check_definition(kind: DriverKind, spec: &NetworkSpec, ipv4: &[IpamData]) -> 
     let null_pool = ipv4.iter().find(|data| data.pool == NULL_POOL);
     let is_on_lan = kind != DriverKind::Overlay && option("parent").is_some_and(|parent| !parent.is_empty());
 
-    if null_pool.is_some_and(|data| data.space == ADDRESS_SPACE) {
+    if null_pool.is_some_and(|data| address_space::is_own(&data.space)) {
         return Err(invalid_option(
             "--ipam-opt network=NAME only selects the address pool; hint: add -o network=NAME to join that network",
         ));

@@ -12,6 +12,7 @@ mod migrate;
 mod mistakes;
 mod outage;
 mod ports;
+mod ranges;
 
 use testkit::{DhcpServer, DnsServer, until};
 

@@ -345,7 +345,6 @@ fn add_remote_network(registry: &mut Registry, event: &Event, network: &Network,
         return;
     }
 
-    yield_pending_pools(registry, network);
     if let Err(error) = registry.add_network(network, Phase::Ready) {
         // A local create in progress holds the name or subnet. Its commit will fail, and the next listing will load
         // this network.
@@ -356,17 +355,6 @@ fn add_remote_network(registry: &mut Registry, event: &Event, network: &Network,
     registry.networks.set_revision(&network.id, event.revision);
     // Every host watches an overlay with host access.
     changes.relist |= plan::overlay_access::is_enabled(network);
-}
-
-/// Releases the claims of Docker's pending pools on the gateways and auxiliary addresses of another host's `network`.
-/// Docker is probably about to create the same network here, which can only join a network that has been loaded.
-fn yield_pending_pools(registry: &mut Registry, network: &Network) {
-    for pool in registry.runtimes.pools.values() {
-        let Ok(holder) = pool.id.holder() else { continue };
-        for address in pool.taken.iter().filter(|address| runtime_networks::is_reserved(network, **address)) {
-            let _ = registry.addresses.allocator.release(&holder, *address);
-        }
-    }
 }
 
 /// Returns the network that has the same short ID as `id`, if any.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use engine::BoundNetwork;
+use engine::{BoundNetwork, DefinedRanges};
 use ipnet::IpNet;
 use model::compose::Member;
-use model::{Container, PublishedPorts};
+use model::{AddressRange, Container, PublishedPorts};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
@@ -412,6 +412,27 @@ pub(super) struct NetworkDetails {
     pub(super) containers: BTreeMap<String, NetworkEndpoint>,
     #[serde(deserialize_with = "or_empty")]
     pub(super) labels: BTreeMap<String, String>,
+    #[serde(rename = "IPAM")]
+    ipam: Value,
+}
+
+impl NetworkDetails {
+    /// Returns the ranges in the network's definition.
+    pub(super) fn ranges(&self) -> DefinedRanges {
+        defined_ranges(&self.ipam)
+    }
+}
+
+/// Reads the `IPAM` field of a network, which lists a subnet once for each range. Docker before 25 keeps host bits.
+fn defined_ranges(ipam: &Value) -> DefinedRanges {
+    let prefix = |field: &Value| field.as_str()?.parse::<IpNet>().ok().map(|prefix| prefix.trunc());
+    let mut ranges = DefinedRanges::new();
+    for pool in ipam["Config"].as_array().into_iter().flatten() {
+        if let Some(subnet) = prefix(&pool["Subnet"]) {
+            ranges.entry(subnet).or_default().extend(prefix(&pool["IPRange"]).map(AddressRange::from));
+        }
+    }
+    ranges
 }
 
 /// A network in a listing.
@@ -438,6 +459,11 @@ impl NetworkSummary {
     pub fn subnets(&self) -> Vec<IpNet> {
         let pools = self.ipam["Config"].as_array().into_iter().flatten();
         pools.filter_map(|pool| pool["Subnet"].as_str()?.parse().ok()).collect()
+    }
+
+    /// Returns the ranges in the network's definition.
+    pub(crate) fn ranges(&self) -> DefinedRanges {
+        defined_ranges(&self.ipam)
     }
 
     /// Returns whether Docker's own IPAM driver assigns addresses from a whole subnet, without an `--ip-range`.

@@ -69,6 +69,8 @@ struct Work {
     should_list: bool,
     /// The IDs of the containers to inspect.
     containers: BTreeSet<String>,
+    /// The IDs of the networks whose ranges have yet to be compared with Docker's.
+    networks: BTreeSet<String>,
     directory: Directory,
     /// When the last search for abandoned endpoints ran.
     last_sweep: Instant,
@@ -101,6 +103,7 @@ impl Work {
             permit: None,
             should_list: false,
             containers: BTreeSet::new(),
+            networks: BTreeSet::new(),
             directory,
             last_sweep: Instant::now(),
             unlisted: BTreeSet::new(),
@@ -146,6 +149,7 @@ impl Work {
                     }
                     Message::Subscribed => {
                         self.is_subscribed = true;
+                        self.networks.extend(self.names.engine.bound_networks().into_iter().map(|network| network.id));
                         self.should_list = true;
                     }
                     Message::Event(event) => self.handle_event(event),
@@ -178,7 +182,9 @@ impl Work {
         if self.should_list || self.names.client.is_stalled() {
             self.list_containers()?;
         }
-        let mut result = self.name_networks();
+        // The ranges come first, because they decide whether a network joins the one that has its name.
+        let corrected = self.correct_ranges();
+        let mut result = self.name_networks().and(corrected);
         // A container that starts slowly must not hold up the others.
         for id in std::mem::take(&mut self.containers) {
             if let Err(error) = self.names.update_container(&id) {
@@ -268,6 +274,9 @@ impl Work {
                 self.names.failed_starts.remove(&event.actor.id);
                 self.names.container_removed(&event.actor.id);
             }
+            ("network", "create") if is_own_driver => {
+                self.networks.insert(event.actor.id);
+            }
             ("network", "connect") if is_own_driver => {
                 if let Some(id) = event.actor.attributes.remove("container") {
                     self.names.starts.connected(&id, &event.actor.id, UNIX_EPOCH + Duration::from_nanos(event.time));
@@ -320,6 +329,25 @@ impl Work {
         }
         self.last_sweep = Instant::now();
         self.unlisted = unlisted;
+    }
+
+    /// Gives the queued networks the ranges that Docker has for them. A network that fails stays in the queue.
+    fn correct_ranges(&mut self) -> io::Result<()> {
+        let mut result = Ok(());
+        for id in self.networks.clone() {
+            let corrected = match self.names.client.network(&id) {
+                Ok(found) => self.names.engine.runtimes().correct_ranges(&id, &found.ranges()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                Err(error) => return Err(error),
+            };
+            match corrected {
+                Ok(()) => {
+                    self.networks.remove(&id);
+                }
+                Err(error) => result = Err(io::Error::other(error)),
+            }
+        }
+        result
     }
 
     /// Applies the names of new networks. A network that fails does not hold up the others.

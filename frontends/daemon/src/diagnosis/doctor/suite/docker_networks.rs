@@ -31,7 +31,24 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
 
     let mut found = unknown_docker_networks(cx.app, socket);
     found.extend(overlays_with_dockers_ipam(cx, socket));
+    found.extend(networks_with_wrong_ranges(cx.app, socket));
     Outcome::Audited(found)
+}
+
+/// Reports the networks whose ranges the daemon could not correct, as on a client whose network other hosts use too.
+fn networks_with_wrong_ranges(app: &App, socket: &Path) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (id, network) in docker::plugin_networks(socket).unwrap_or_default() {
+        if app.engine.runtimes().has_wrong_ranges(&id, &network.ranges()) {
+            let name = network.name;
+            let problem = format!(
+                "this network has other IP ranges than its definition in Docker; hint: remove its containers, run \
+                 `docker network rm {name}`, and create them again (with Compose, take the project down and up)"
+            );
+            found.push(Finding::new(FindingCode::NetworkDefinitionRejected, Subject::Network, name, problem));
+        }
+    }
+    found
 }
 
 /// Reports the shared overlays on which Docker would assign the same addresses as on another host.
