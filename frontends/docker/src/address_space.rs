@@ -1,8 +1,8 @@
 //! Names the address spaces of Trunkline's IPAM driver, which tie a network's pools to its creation.
 //!
-//! Docker asks for the default address space once for each network (`deriveAddressSpace` in libnetwork). It repeats the
-//! answer in each of that network's requests for a pool, and in `CreateNetwork`. Every answer is therefore a new one.
-//! All of these spaces share their addresses.
+//! Docker begins each network by asking for the default address space (`deriveAddressSpace` in libnetwork). It repeats
+//! that answer in each of the network's requests for a pool, and in `CreateNetwork`. Every answer is therefore a new
+//! one. All of these spaces share their addresses.
 
 use std::hash::{BuildHasher, RandomState};
 

@@ -128,7 +128,7 @@ impl DockerPool {
 
     /// Returns the pool of `network` that this one stands for, if it is one of the network's placeholders.
     fn replacement(&self, network: &BoundNetwork) -> Option<PoolId> {
-        if !network.placeholders.contains(&self.id) {
+        if self.is_of_network || !network.placeholders.contains(&self.id) {
             return None;
         }
 
@@ -272,4 +272,28 @@ fn release_address(engine: &Engine, session: &Session, body: &[u8]) -> Result<Re
         }
     }
     Ok(response(&json!({})))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pool_of_a_network_is_not_taken_for_the_placeholder_of_another() {
+        let [whole, range] = ["10.9.0.0/24", "10.9.0.0/24,10.9.0.224/29"].map(|text| text.parse().unwrap());
+        let guest = BoundNetwork {
+            id: "guest".into(),
+            name: None,
+            needs_name: false,
+            dhcp_pool: None,
+            placeholders: vec![whole],
+            pools: vec![range],
+            has_previous_addresses: false,
+            attached: Default::default(),
+        };
+
+        let resolve = |id| DockerPool::parse(id).unwrap().resolve(std::slice::from_ref(&guest));
+        assert_eq!(resolve("trunkline/10.9.0.0/24"), range);
+        assert_eq!(resolve("trunkline/network/10.9.0.0/24"), whole);
+    }
 }

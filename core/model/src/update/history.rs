@@ -16,6 +16,9 @@ use crate::{AddressRange, HostId, Runtime, Subnet, Timestamp, option};
 pub struct History {
     /// Number of updates. A host replaces its copy of the network only with a later generation.
     pub generation: u64,
+    /// How many of those only restored the ranges that the network was defined with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corrections: Option<u64>,
     /// When an update last enabled DNS. Older endpoints were not configured to use the DNS server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns_enabled: Option<Timestamp>,
@@ -34,6 +37,11 @@ pub struct History {
 }
 
 impl History {
+    /// Returns whether the settings may differ from the network's first definition.
+    pub fn is_updated(&self) -> bool {
+        self.generation > self.corrections.unwrap_or(0)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

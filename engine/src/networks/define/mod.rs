@@ -134,7 +134,7 @@ pub(crate) fn check_joinable(cx: &Context, network: &Network, spec: &NetworkSpec
     }
 
     // After an update, definitions are expected to differ.
-    if network.history.generation == 0
+    if !network.history.is_updated()
         && let Some(difference) = compare::updatable_difference(network, &definition)
     {
         return Err(updatable_mismatch(network, difference));
@@ -217,7 +217,7 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
     definition.labels.clear();
     match compare::updatable_difference(&network, &definition) {
         None => Ok(Action::Use(network)),
-        Some(_) if network.history.generation > 0 => Ok(Action::UseOutdated(network)),
+        Some(_) if network.history.is_updated() => Ok(Action::UseOutdated(network)),
         Some(difference) => Err(updatable_mismatch(&network, difference)),
     }
 }

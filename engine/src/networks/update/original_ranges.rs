@@ -29,6 +29,7 @@ pub(crate) fn correct(
 
     let mut new = old.clone();
     new.history.generation = old.history.generation.saturating_add(1);
+    new.history.corrections = Some(old.history.corrections.unwrap_or(0).saturating_add(1));
     for subnet in &mut new.subnets {
         let Some(ranges) = ranges.get(&subnet.prefix) else { continue };
         match new.history.original_ranges.get_mut(&subnet.prefix) {

@@ -67,6 +67,12 @@ impl Creation {
         self
     }
 
+    /// Adds `-o name=NAME`.
+    pub(super) fn named(mut self, name: &str) -> Self {
+        self.spec.name = name.into();
+        self
+    }
+
     pub(super) fn with_docker_ipam(mut self, subnet: &str) -> Self {
         self.spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
         self.spec.subnets.push(subnet.into());
@@ -125,7 +131,7 @@ impl Creation {
         let mut spec = self.spec.clone();
         spec.subnets.extend(self.granted.iter().map(|pool| pool.subnet.to_string()));
         spec.gateways.extend(self.gateways.iter().map(ToString::to_string));
-        if self.existing.is_none() {
+        if self.existing.is_none() && spec.name.is_empty() {
             spec.labels.insert(DOCKER_PROVISIONAL_LABEL.into(), String::new());
         }
         let network = RuntimeNetwork { id: self.id(host), existing: self.existing.clone(), spec, creation: self.space };

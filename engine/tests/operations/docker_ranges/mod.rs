@@ -219,6 +219,18 @@ fn swapped_ranges_are_corrected_and_containers_keep_their_addresses() {
 }
 
 #[test]
+fn corrected_network_still_rejects_another_definition() {
+    let host = TestHost::standalone();
+    for creation in create_swapped(&host, None) {
+        correct(&host, &creation);
+    }
+
+    let mut other = Creation::new("other", &["10.9.0.0/24,10.9.0.240/29 10.9.0.1"]).named("hass").begin();
+    let error = (0..other.call_count()).find_map(|_| other.step(&host).err()).unwrap();
+    assert_eq!(error.code(), ErrorCode::NetworkMismatch, "{error}");
+}
+
+#[test]
 fn correction_keeps_the_ranges_of_an_update() {
     let host = &TestHost::standalone();
     let [hass, pihole] = create_swapped(host, None);
