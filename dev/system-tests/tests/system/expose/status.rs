@@ -62,6 +62,24 @@ fn status_lists_services_while_they_have_an_address() {
 }
 
 #[test]
+fn container_without_a_local_name_has_the_url_of_its_address() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.node.ok("network update lan -o mdns=false");
+    server.add_lan_to_docker();
+
+    let _listeners = [("grafana", 3000), ("db", 5432)].map(|(name, port)| {
+        let container = server.run(name, "--network lan");
+        container.netns.enter(|| TcpListener::bind(("0.0.0.0", port))).unwrap().unwrap()
+    });
+    let address = server.node.docker("inspect -f {{.NetworkSettings.Networks.lan.IPAddress}} grafana");
+    until!(server.node.ok("status").contains(&format!("http://{address}:3000 ")));
+    let status = server.node.ok("status");
+    assert_eq!(status.matches("http://").count(), 1, "{status}");
+    assert!(!status.contains("no name"), "{status}");
+}
+
+#[test]
 fn services_have_the_state_and_the_bindings_that_docker_reports() {
     let lan = DualStackLan::new();
     let server = Server::start(&lan, "macvlan");

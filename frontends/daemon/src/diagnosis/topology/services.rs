@@ -104,9 +104,11 @@ pub(super) fn mark_stopped(app: &App, inventory: &mut Inventory) {
 /// Reads the sockets of the containers whose URL depends on them, such as a Pi-hole without `ports`.
 fn read_listeners(lans: &[&NetworkView]) -> Listeners {
     let mut uncertain: Vec<_> = lans.iter().flat_map(|network| &network.endpoints).collect();
-    uncertain.retain(|it| it.exposed.is_none() && (!it.mdns_names.is_empty() || !it.published.is_empty()));
-    uncertain.retain(|it| it.web_port.is_none() || it.published.len() > 1);
-    uncertain.sort_by_key(|it| (it.web_port.is_some(), it.mdns_names.is_empty()));
+    uncertain.retain(|it| it.exposed.is_none() && (it.web_port.is_none() || it.published.len() > 1));
+    // A container with neither a name nor a published port is the least likely to have a web page.
+    uncertain.sort_by_key(|it| {
+        (it.mdns_names.is_empty() && it.published.is_empty(), it.web_port.is_some(), it.mdns_names.is_empty())
+    });
 
     let mut listeners = Listeners::new();
     for endpoint in uncertain.into_iter().take(MAX_INSPECTED) {
