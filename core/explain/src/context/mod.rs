@@ -3,7 +3,7 @@
 mod unknown_runtime;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
@@ -32,6 +32,8 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) redirect: RefCell<Option<(Url, Step)>>,
     /// The hosts that failed to answer, with the reason. They are not asked again.
     uninspected: RefCell<BTreeMap<HostId, String>>,
+    /// Those of them that were not asked, because the request had run out of time.
+    out_of_time: RefCell<BTreeSet<HostId>>,
     /// A runtime that could not be asked. Its host's other answers remain valid.
     unknown_runtime: RefCell<Option<UnknownRuntime>>,
     /// The answers to lookups that several steps need.
@@ -47,6 +49,7 @@ impl<'a> RequestContext<'a> {
             is_from_lan: false,
             redirect: RefCell::default(),
             uninspected: RefCell::default(),
+            out_of_time: RefCell::default(),
             unknown_runtime: RefCell::default(),
             remembered: RefCell::default(),
         }
@@ -58,6 +61,11 @@ impl<'a> RequestContext<'a> {
         }
 
         match self.observer.ask(host, query) {
+            Ok(Answer::OutOfTime) => {
+                self.out_of_time.borrow_mut().insert(host.clone());
+                self.give_up(host, "the time limit was reached".into());
+                None
+            }
             Ok(answer) => Some(answer),
             Err(reason) => {
                 self.give_up(host, reason);
@@ -98,6 +106,15 @@ impl<'a> RequestContext<'a> {
             .iter()
             .map(|(host, reason)| format!("{}: {reason}", self.inventory.host_name(host)))
             .collect()
+    }
+
+    /// Returns the fix for a test that could not run. That is `otherwise`, unless only the time limit has stopped it.
+    pub(crate) fn fix_for_untested<'f>(&self, otherwise: &'f str) -> &'f str {
+        let late = self.out_of_time.borrow().len();
+        if late > 0 && late == self.uninspected.borrow().len() {
+            return "The test ran out of time, as it can on a busy host. Run it again";
+        }
+        otherwise
     }
 
     pub(crate) fn act(&self, site: &Site, action: Action) -> Option<Answer> {

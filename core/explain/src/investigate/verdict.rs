@@ -35,7 +35,7 @@ pub(crate) fn report(
         let summary = format!("No probe could be sent from {}", source.name);
         let step = Step::failed(StepKind::Interface, Cause::NotInspected, source.place.clone(), summary);
         let fix = "Check that the source is running, and that the daemon on its host is running and reachable";
-        steps.push(step.with_status(Status::Unknown).notes(uninspected.clone()).with_fix(fix));
+        steps.push(step.with_status(Status::Unknown).with_fix(cx.fix_for_untested(fix)));
     }
 
     let deciding =

@@ -235,15 +235,24 @@ impl<'a> Search<'a, '_> {
         let expected = named.first().and_then(PathEnd::endpoint);
         let mut candidates = Vec::new();
         for &address in addresses.iter().filter(|address| validate(**address, None).is_ok()) {
-            let owner = find_owner(self.cx, address, self.source);
+            let mut owner = find_owner(self.cx, address, self.source);
+            if owner.site.is_none() {
+                // The records lack a container's addresses on other networks, such as an overlay of Swarm.
+                let mut known = named.iter().filter_map(|end| containers::details(self.cx, end));
+                if let Some(found) = known.find(|found| found.container.addresses.contains(&address)) {
+                    owner = found.end(self.cx);
+                }
+            }
+
             let is_intended = owner.has_name(self.name) || named.iter().any(|end| end.site == owner.site);
             let step = match expected {
                 Some(endpoint) if !is_intended => {
                     let id = endpoint.id.short();
                     let own = crate::report::step::list(endpoint.ips());
-                    wrong.clone().note(format!("Container {} has {own}, not {address}", endpoint.name)).with_fix(
-                        format!("Correct or remove that entry. To test the container anyway, use its ID, {id}"),
-                    )
+                    let search_fix = step.fix.as_deref().filter(|_| step.cause == Some(Cause::DnsSearchDomain));
+                    let fix = search_fix.unwrap_or("Correct or remove that entry");
+                    let step = wrong.clone().note(format!("Container {} has {own}, not {address}", endpoint.name));
+                    step.with_fix(format!("{fix}. To test the container anyway, use its ID, {id}"))
                 }
                 _ => step.clone(),
             };

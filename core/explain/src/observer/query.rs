@@ -277,6 +277,8 @@ pub enum Answer {
     Web(WebResponse),
     /// The query could not be run, for this reason.
     Failed(String),
+    /// The query was not sent, because the request has run out of time. No host gives this answer.
+    OutOfTime,
 }
 
 /// What became of a probe, as the sending socket saw it.

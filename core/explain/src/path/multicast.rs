@@ -73,7 +73,7 @@ pub(crate) fn inspect<'a>(
         let summary = format!("The interfaces and forwarding entries of {name} could not be inspected");
         let step = Step::failed(StepKind::Interface, Cause::NotInspected, cx.place(&site), summary);
         let fix = "Check that the source is running, and that the daemon on its host is reachable and up to date";
-        steps.push(step.with_status(Status::Unknown).with_fix(fix));
+        steps.push(step.with_status(Status::Unknown).with_fix(cx.fix_for_untested(fix)));
     }
     Ok(steps)
 }

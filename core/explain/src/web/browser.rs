@@ -30,7 +30,7 @@ pub enum Reception {
     NameRejected(WebResponse),
     /// Nothing, because the server speaks HTTPS in place of HTTP, or the reverse.
     OtherScheme,
-    /// This error, and no page at the server's address either.
+    /// This error. Unless it is an outage, the server's address has no page either.
     Failure(WebResponse),
 }
 
@@ -59,6 +59,7 @@ impl Visit {
         }
 
         if response.is_conclusive()
+            && !response.is_outage()
             && self.by_address().authority() != self.url.authority()
             && browse(&self.by_address()).is_some_and(|old| rejects_name(&response, &old))
         {
@@ -89,6 +90,11 @@ impl WebResponse {
     /// Returns whether a browser would get the same.
     pub fn is_conclusive(&self) -> bool {
         !matches!(self, Self::Silent | Self::NoCommonCipher)
+    }
+
+    /// Returns whether a proxy says that the application behind it is down, which says nothing about the name.
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Http { status: 502..=504, .. })
     }
 
     /// Returns what the server does, such as `responds with HTTP status 502`.
@@ -182,6 +188,9 @@ mod tests {
             (http(421), http(401), Reception::NameRejected(http(421))),
             (http(400), http(404), Reception::NameRejected(http(400))),
             (WebResponse::Closed, moved("/a"), Reception::NameRejected(WebResponse::Closed)),
+            (http(502), http(200), Reception::Failure(http(502))),
+            (http(503), http(401), Reception::Failure(http(503))),
+            (http(504), moved("/a"), Reception::Failure(http(504))),
             (http(400), http(400), Reception::Failure(http(400))),
             (http(404), http(404), Reception::Failure(http(404))),
             (moved("http://10.0.0.1:8080/login"), http(200), Reception::Page(200)),

@@ -66,7 +66,7 @@ pub(crate) fn ask(
         Some(Reception::Failure(response)) => {
             let is_exposed = end.endpoint().is_some_and(|endpoint| endpoint.exposed.is_some());
             let step = failure(cx, end, url, &response, fail(Cause::HttpError, &response.describe()));
-            let is_compared = is_exposed && response.is_conclusive();
+            let is_compared = is_exposed && response.is_conclusive() && !response.is_outage();
             step.notes(is_compared.then(|| format!("Its old URL, {}, has no page either", visit.by_address())))
         }
     };

@@ -7,7 +7,7 @@ use model::{Driver, FindingCode, MacAddr, Resolution, Subject};
 use plan::routed::TableRoute;
 use trunkline_explain::Cause;
 use trunkline_explain::observation::{Class, Link, Space};
-use trunkline_explain::query::{Action, Answer, Query, WebResponse};
+use trunkline_explain::query::{Action, Answer, DnsResponse, Query, WebResponse};
 use trunkline_explain::runtime::{NetworkMode, RunState};
 
 use crate::recording::Recording;
@@ -27,6 +27,9 @@ const FAILED_START: &str =
     "explain.containers.runtime_explains_a_closed_port_or_a_missing_name/container_stopped-web-late";
 const BAD_GATEWAY: &str = "mdns.explain.each_step_of_a_url_is_explained/http_error-http-films-local";
 const NOT_ANNOUNCED: &str = "mdns.explain.each_step_of_a_url_is_explained/name_not_announced-http-films-local";
+const REPLICAS: &str = "explain.containers.every_replica_is_probed_also_from_a_docker_bridge/not_listening-web-api";
+const WILDCARD: &str =
+    "explain.applications.success_is_qualified_by_what_the_probe_cannot_show/dns_search_domain-web-mistyped";
 
 const ROUTER: [u8; 4] = [192, 168, 1, 1];
 /// The indexes of the host's `eth0`, and of the trunk that a variation puts below it.
@@ -68,6 +71,10 @@ pub(crate) const ALL: &[Variation] = &[
     ("forbidden_page", Cause::HttpError, || responding(&WebResponse::Http { status: 403, location: None })),
     ("redirect_loop", Cause::HttpRedirect, || responding(&WebResponse::RedirectLoop)),
     ("hung_server", Cause::NoReply, || responding(&WebResponse::Silent)),
+    ("dead_application_behind_a_proxy", Cause::HttpError, dead_application),
+    ("search_domain_hides_a_container", Cause::DnsWrongAddress, hidden_by_search_domain),
+    ("out_of_time", Cause::NotInspected, || Recording::vary(DOWN).answers(|_, answer| *answer = Answer::OutOfTime)),
+    ("address_on_another_network", Cause::NotListening, address_on_another_network),
 ];
 
 fn failed_host() -> Recording {
@@ -206,6 +213,44 @@ fn responding(response: &WebResponse) -> Recording {
     Recording::vary(BAD_GATEWAY).answers(|_, answer| {
         if let Answer::Web(old) = answer {
             *old = response.clone();
+        }
+    })
+}
+
+/// Lets the proxy answer its own address with a page, as Caddy does for every name that is not a site.
+fn dead_application() -> Recording {
+    Recording::vary(BAD_GATEWAY).answers(|query, answer| {
+        if matches!(query, Query::In(_, Action::Browse { host, .. }) if !host.contains(".local")) {
+            *answer = Answer::Web(WebResponse::Http { status: 200, location: None });
+        }
+    })
+}
+
+/// Changes the records, so that the name leads to an address that only the container's runtime knows.
+fn address_on_another_network() -> Recording {
+    let recording = Recording::vary(REPLICAS).endpoints(|endpoint| {
+        if endpoint.name == "api2" {
+            endpoint.addresses = vec!["10.199.0.4/24".parse().unwrap()];
+        }
+    });
+    recording.answers(|_, answer| {
+        if let Answer::Dns(DnsResponse::Addresses(found)) = answer {
+            found.truncate(1);
+        }
+    })
+}
+
+/// Gives a container the name of a machine in the search domain, which has no wildcard record.
+fn hidden_by_search_domain() -> Recording {
+    let recording = Recording::vary(WILDCARD).endpoints(|endpoint| {
+        endpoint.name_servers = vec![[169, 254, 53, 53].into()];
+        if endpoint.name == "db" {
+            endpoint.aliases.push("mistyped".into());
+        }
+    });
+    recording.answers(|query, answer| {
+        if matches!(query, Query::In(_, Action::Dns { name, .. }) if name.starts_with('x')) {
+            *answer = Answer::Dns(DnsResponse::NoSuchName);
         }
     })
 }

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use model::Family;
+use model::view::EndpointView;
+use model::{Family, Resolver, Runtime};
 
 use super::{Lookup, Resolution};
 use crate::observer::DnsResponse;
@@ -37,7 +38,7 @@ impl Lookup<'_> {
         Resolution::Found(addresses, step)
     }
 
-    /// Warns about a search domain that was added to a dotted name, or that answers for every name.
+    /// Warns about a search domain that was added to a dotted name or to a container's, or that answers for every name.
     fn search_domain(&self, server: IpAddr, name: &str, address: IpAddr, step: &Step) -> Option<Step> {
         let given = self.name;
         let domain = name.strip_prefix(given)?.strip_prefix('.')?;
@@ -50,7 +51,8 @@ impl Lookup<'_> {
         let unused = format!("x{:x}.{domain}", self.cx.observer.random());
         let control = self.query(self.site, server, &unused, family);
         let is_wildcard = matches!(control, Some(DnsResponse::Addresses(found)) if found.contains(&address));
-        if !is_wildcard && label == given {
+        let hides_container = self.is_container_name();
+        if !is_wildcard && label == given && !hides_container {
             return None;
         }
 
@@ -62,7 +64,22 @@ impl Lookup<'_> {
         if let Some(absolute) = self.query(self.site, server, given, family) {
             warning = warning.note(format!("The result for {given} itself is: {absolute}"));
         }
+        if hides_container {
+            let source = &self.source.name;
+            let ours = Resolver::SEARCH_DOMAIN;
+            return Some(warning.with_fix(format!(
+                "Recreate {source} with --dns-search {ours} before any other search domain (dns_search in Compose)"
+            )));
+        }
         Some(warning.with_fix("If that is not intended, end the name with a dot, or remove the search domain"))
+    }
+
+    /// Returns whether the source is a container of Docker or Podman that could get the name from Trunkline's server.
+    fn is_container_name(&self) -> bool {
+        let has_flag = |own: &&EndpointView| matches!(own.runtime(), Some(Runtime::Docker | Runtime::Podman));
+        let named = self.cx.inventory.all_named(self.name, self.source).unwrap_or_default();
+        let mut own = self.source.endpoints.iter().copied().filter(has_flag);
+        own.any(|own| !own.name_servers.is_empty() && named.iter().any(|end| end.is_on(&own.network_id)))
     }
 }
 

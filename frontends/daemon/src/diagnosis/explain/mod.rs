@@ -135,7 +135,7 @@ impl Observer for Cluster<'_> {
     fn ask(&self, host: &HostId, query: &Query) -> Result<Answer, String> {
         // Collecting ends a watch, so it is always worthwhile.
         if Instant::now() > self.deadline && !matches!(query, Query::Collect(_)) {
-            return Err("the time limit was reached".into());
+            return Ok(Answer::OutOfTime);
         }
 
         let extra_time = match query {
