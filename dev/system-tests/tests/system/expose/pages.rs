@@ -13,6 +13,7 @@ type Program = fn(&str) -> &'static str;
 
 const OK: &str = "HTTP/1.1 200 OK\r\n\r\n";
 const BAD_GATEWAY: &str = "HTTP/1.1 502 Bad Gateway\r\n\r\n";
+const UNAVAILABLE: &str = "HTTP/1.1 503 Service Unavailable\r\n\r\n";
 const NEW_VISITOR: &str = "HTTP/1.1 302 Found\r\nSet-Cookie: id=7; Path=/\r\nLocation: /\r\n\r\n";
 const MOVED: &str = "HTTP/1.1 302 Found\r\nLocation: /web/\r\n\r\n";
 
@@ -80,6 +81,52 @@ fn reachable_means_that_a_page_opens() {
     let paused = output(&server, "explain http://films.local");
     server.node.docker("unpause films");
     assert!(paused.contains("docker unpause films"), "{paused}");
+}
+
+/// Responds like a proxy whose sites `notes` and `wiki` are down, and that has a page for every other name.
+fn failing_proxy(request: &str) -> &'static str {
+    match request.split("Host: ").nth(1).and_then(|rest| rest.split('.').next()) {
+        Some("notes") => BAD_GATEWAY,
+        Some("wiki") => UNAVAILABLE,
+        _ => OK,
+    }
+}
+
+/// Responds like a healthy proxy that has only one site with a page, and status 503 for names that are not sites.
+fn healthy_proxy(request: &str) -> &'static str {
+    match request.split("Host: ").nth(1).and_then(|rest| rest.split('.').next()) {
+        Some("shop") => OK,
+        Some("api") => "HTTP/1.1 500 Internal Server Error\r\n\r\n",
+        _ => UNAVAILABLE,
+    }
+}
+
+#[test]
+fn site_of_a_proxy_is_reported_only_if_its_application_is_down() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.add_lan_to_docker();
+    let start = |name: &str, aliases: [&str; 3], program| {
+        let flags = aliases.map(|alias| format!("--network-alias {alias}")).join(" ");
+        serve(&server.run(name, &format!("--network lan --hostname {name} {flags}")), 80, program);
+        for alias in aliases {
+            testkit::until!(output(&server, "status --all").contains(&format!("{alias}.local")));
+        }
+    };
+
+    start("healthy", ["shop", "api", "unused"], healthy_proxy);
+    let report = output(&server, "check");
+    assert!(!report.contains("page_failed"), "{report}");
+
+    start("failing", ["blog", "notes", "wiki"], failing_proxy);
+    let report = wait_for("a warning", || Some(output(&server, "check")).filter(|it| it.contains("page_failed")));
+    for (name, is_down) in [("notes", true), ("wiki", true), ("blog", false), ("failing", false), ("unused", false)] {
+        assert_eq!(report.contains(&format!("http://{name}.local")), is_down, "{name}: {report}");
+    }
+    for text in [report, output(&server, "explain http://notes.local")] {
+        assert!(text.contains("status 502"), "{text}");
+        assert!(!text.contains("allowed hosts"), "{text}");
+    }
 }
 
 #[test]
