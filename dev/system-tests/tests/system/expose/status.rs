@@ -135,3 +135,20 @@ fn crashed_service_is_reported_with_its_url() {
     let report = server.node.ok("check");
     assert!(report.contains("http://web.local does not open"), "{report}");
 }
+
+#[test]
+fn failed_start_is_reported_for_a_service_but_not_for_its_one_off_container() {
+    let lan = DualStackLan::new();
+    let server = Server::start(&lan, "macvlan");
+    server.add_lan_to_docker();
+    for (name, is_one_off) in [("notes-1", "False"), ("notes-run", "True")] {
+        let labels = ["project=office", "service=notes", "config-hash=1", &format!("oneoff={is_one_off}")];
+        let labels = labels.map(|label| format!("--label com.docker.compose.{label}")).join(" ");
+        let line = format!("run -d --name {name} --network lan {labels} --entrypoint /missing busybox");
+        assert!(!server.node.dockerd.docker(line.split(' ')).unwrap().success());
+    }
+
+    let report = server.node.daemon.cli(["check"]).unwrap().stdout;
+    assert!(report.contains("notes-1"), "{report}");
+    assert!(!report.contains("notes-run"), "{report}");
+}

@@ -145,6 +145,10 @@ fn not_running(cx: &RunContext<'_>, container: &Listed) -> Option<Finding> {
             _ => None,
         };
     };
+    // Whoever ran the job has seen its error, and no service depends on the container that it has left behind.
+    if container.compose().is_job() {
+        return None;
+    }
 
     let name = container.name();
     let hint = if ["port is already allocated", "address already in use"].iter().any(|text| message.contains(text)) {
