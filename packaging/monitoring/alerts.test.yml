@@ -19,8 +19,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: trunkline, instance: bad}
             exp_annotations:
-              summary: The Trunkline daemon on bad is down
-              description: Containers stay connected, but new ones cannot start and DHCP leases are not renewed.
+              summary: The Trunkline daemon on bad does not respond
+              description: >-
+                The daemon or its host is down, or cannot be reached. Without the daemon, new containers cannot start
+                and DHCP leases are not renewed.
 
   - name: TrunklineStoreUnavailable
     interval: 1m
@@ -116,6 +118,32 @@ tests:
             exp_annotations:
               summary: Containers are failing to attach or detach on bad
               description: Run `journalctl -u trunkline` to see the errors.
+
+  - name: TrunklineServiceFailed
+    interval: 1m
+    input_series:
+      # The service on "bad" changes from one failed state to another, and the one on "good" has only just failed.
+      - series: trunkline_services{job="trunkline",instance="bad",state="restarting"}
+        values: 1x27 0x2
+      - series: trunkline_services{job="trunkline",instance="bad",state="unhealthy"}
+        values: 0x27 1x2
+      - series: trunkline_services{job="trunkline",instance="good",state="restarting"}
+        values: 0x27 1x2
+      - series: trunkline_services{job="trunkline",instance="good",state="stopped"}
+        values: 1x30
+      - series: trunkline_services{job="trunkline",instance="good",state="paused"}
+        values: 1x30
+      - series: trunkline_services{job="trunkline",instance="good",state="running"}
+        values: 3x30
+    alert_rule_test:
+      - {alertname: TrunklineServiceFailed, eval_time: 0m}
+      - alertname: TrunklineServiceFailed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: trunkline, instance: bad}
+            exp_annotations:
+              summary: A service on bad has failed
+              description: Run `trunkline status` and `trunkline check` on the host to see which one, and why.
 
   - name: TrunklineInterfaceDown
     interval: 1m

@@ -9,8 +9,10 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The Trunkline daemon on {{ $labels.instance }} is down
-          description: Containers stay connected, but new ones cannot start and DHCP leases are not renewed.
+          summary: The Trunkline daemon on {{ $labels.instance }} does not respond
+          description: >-
+            The daemon or its host is down, or cannot be reached. Without the daemon, new containers cannot start and
+            DHCP leases are not renewed.
 
       - alert: TrunklineStoreUnavailable
         expr: trunkline_store_state{state!="reachable"} == 1
@@ -49,6 +51,16 @@ groups:
         annotations:
           summary: Containers are failing to attach or detach on {{ $labels.instance }}
           description: Run `journalctl -u trunkline` to see the errors.
+
+  - name: trunkline-services
+    rules:
+      - alert: TrunklineServiceFailed
+        expr: sum without (state) (trunkline_services{state=~"restarting|unhealthy|exited|problem"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A service on {{ $labels.instance }} has failed
+          description: Run `trunkline status` and `trunkline check` on the host to see which one, and why.
 
   - name: trunkline-connectivity
     rules:

@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ipnet::IpNet;
+use jiff::SignedDuration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
@@ -40,6 +42,9 @@ pub struct EndpointSpec {
     /// Whether Podman is restarting the container because it has exited, as its restart policy demands.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restart: bool,
+    /// The systemd unit that is starting the container again because it has exited, as a Quadlet's does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarting_unit: Option<RestartingUnit>,
     /// Routes through the interface. Defaults to the network's routes.
     #[serde(deserialize_with = "deserialize_routes")]
     pub routes: Option<Vec<EndpointRoute>>,
@@ -57,6 +62,24 @@ pub struct EndpointSpec {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
+}
+
+/// A systemd unit that restarts its container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestartingUnit {
+    /// The unit's name, such as `shop.service`.
+    pub name: String,
+    /// The time that systemd waits before a restart, as it prints it, such as `1min 30s`.
+    pub delay: String,
+}
+
+impl RestartingUnit {
+    /// Parses the delay. Returns `None` if it is a day or more.
+    pub fn parsed_delay(&self) -> Option<Duration> {
+        let delay = if self.delay == "0" { SignedDuration::ZERO } else { self.delay.parse().ok()? };
+        Duration::try_from(delay).ok().filter(|delay| *delay < Duration::from_hours(24))
+    }
 }
 
 impl EndpointSpec {

@@ -41,4 +41,5 @@ pub use events::MAX_EVENTS;
 pub use map::{Attachment, Endpoint, Finding, Host, HostEvent, Interface, Network, Store, Topology};
 pub use report::{Inventory, Report};
 pub use service::{Audience, OpenPorts, Service, ServiceState, served_urls};
+pub use service_list::mark_problems;
 pub use subnet::{Purpose, Range, Reserved, Subnet};

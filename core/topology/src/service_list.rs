@@ -84,7 +84,7 @@ fn remove_foreign_references(services: &mut [Service], endpoints: &[&Endpoint]) 
 }
 
 /// Marks the services that one of their own host's `findings` names.
-fn mark_problems(services: &mut [Service], findings: &[Finding]) {
+pub fn mark_problems(services: &mut [Service], findings: &[Finding]) {
     let of_containers = findings.iter().filter(|it| matches!(it.object, Subject::Endpoint | Subject::Container));
     let named: BTreeSet<&String> = of_containers.map(|finding| &finding.name).collect();
     for service in services {

@@ -195,6 +195,11 @@ impl Diagnosis<'_> {
         hosts::hosts_with_endpoints(self.cx)
     }
 
+    /// Returns the names of the Podman containers that keep exiting, which is known without asking Podman.
+    pub fn restarting_containers(self) -> BTreeSet<String> {
+        self.cx.restarts.names(Instant::now())
+    }
+
     /// Returns the number of endpoints on this host.
     pub fn endpoint_count(self) -> usize {
         self.cx.registry.lock().endpoints.len()

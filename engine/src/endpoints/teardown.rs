@@ -4,6 +4,8 @@
 //! Runtimes do not repeat a stop that failed, for example on a full disk. Until its record is deleted, the endpoint
 //! keeps its addresses and its DHCP identity, so every request for an address first calls [`finish_failed`].
 
+use std::time::Instant;
+
 use ledger::Holder;
 use model::{Endpoint, EndpointId, Name, Network};
 
@@ -28,6 +30,7 @@ pub(crate) fn run(
     has_run: bool,
 ) -> Result<(), Error> {
     let outcome = remove(cx, managers, network, endpoint, has_run);
+    cx.restarts.record_detach(&endpoint.id, Instant::now());
 
     let mut registry = cx.registry.lock();
     if outcome.is_ok() {

@@ -17,6 +17,7 @@ mod error;
 pub mod rootless;
 mod routes;
 pub mod spec;
+mod unit;
 pub mod verb;
 
 pub use error::Error;

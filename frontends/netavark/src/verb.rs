@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::document::{Attachment, Network, Status};
 use crate::rootless::Pause;
 use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_GATEWAY, NO_IPAM, NetworkTarget};
-use crate::{API_VERSION, Error, ancestry, creation};
+use crate::{API_VERSION, Error, ancestry, creation, unit};
 
 const NOT_FOUND: Option<u16> = Some(404);
 const CONFLICT: Option<u16> = Some(409);
@@ -125,7 +125,11 @@ impl Plugin<'_> {
         let target = self.target(&attachment.network)?;
         let request = ConnectRequest {
             target: Target::Path(self.rootless.map_or_else(|| path.to_owned(), |pause| pause.path(path))),
-            endpoint: EndpointSpec { is_restart: ancestry::is_cleanup(), ..spec::endpoint(&attachment)? },
+            endpoint: EndpointSpec {
+                is_restart: ancestry::is_cleanup(),
+                restarting_unit: unit::restarting(self.rootless.is_some()),
+                ..spec::endpoint(&attachment)?
+            },
             define: target.definition().cloned(),
         };
         let mut daemon = self.connect()?;

@@ -88,7 +88,7 @@ fn host_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Erro
     found.extend(rollout::check_updates(cx));
     found.extend(evicted::check(cx)?);
     found.extend(reloads::check(cx));
-    found.extend(cx.restarts.findings(Instant::now(), |id| cx.registry.lock().endpoints.contains_key(id)));
+    found.extend(cx.restarts.findings(Instant::now()));
     for runtime in [Runtime::Docker, Runtime::Podman] {
         found.extend(FailedStarts::new(cx.intents.path(), runtime).findings());
     }

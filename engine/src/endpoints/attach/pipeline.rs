@@ -46,7 +46,7 @@ pub(crate) fn connect_for(
     let result = connect(cx, managers, caller, network, request);
 
     if let Ok(endpoint) = &result {
-        cx.restarts.record(endpoint, request.endpoint.is_restart, Instant::now());
+        cx.restarts.record(endpoint, &request.endpoint, Instant::now());
     }
     if let Err(error) = &result
         && let Some(owner) = &request.endpoint.owner

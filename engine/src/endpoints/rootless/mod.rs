@@ -79,7 +79,7 @@ impl<'a> Rootless<'a> {
         }
 
         let endpoint = pipeline::attach(cx, managers, network.id.as_str(), &workload)?;
-        cx.restarts.record(&endpoint, request.endpoint.is_restart, Instant::now());
+        cx.restarts.record(&endpoint, &request.endpoint, Instant::now());
         Ok(endpoint)
     }
 

@@ -1,6 +1,7 @@
 //! The state that all requests share, and the queries that they send to other hosts.
 
 pub(crate) mod idle_services;
+mod latest_states;
 pub(crate) mod remote;
 pub(crate) mod topology_cache;
 
@@ -86,13 +87,18 @@ impl App {
 
     /// Lists the containers of the runtimes that are running. Fails if one of them does not respond.
     pub(crate) fn containers(&self, is_requested: bool) -> Result<Vec<Listed>, Silence> {
+        let has_podman = true;
+        self.list_containers(is_requested, has_podman)
+    }
+
+    fn list_containers(&self, is_requested: bool, has_podman: bool) -> Result<Vec<Listed>, Silence> {
         let Some(managed) = &self.managed else { return Ok(Vec::new()) };
         // A request while Docker shuts down would start it again, and only an open event stream rules that out.
         let may_ask = is_requested
             || self.docker.as_ref().is_some_and(|names| names.is_subscribed())
             || self.exposer.as_ref().is_some_and(|exposer| exposer.follows(Runtime::Docker));
         let docker = managed.config.docker_socket.as_ref().filter(|_| may_ask);
-        survey::list(docker, managed.config.podman_socket.as_ref())
+        survey::list(docker, managed.config.podman_socket.as_ref().filter(|_| has_podman))
     }
 
     /// Runs a privileged engine call and returns its result as JSON. The call blocks, and completes even if the client

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use model::EndpointId;
 use model::view::{HostView, StoreState};
+use model::{EndpointId, Runtime};
 use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
 use topology::{Endpoint, Inventory, Report, ServiceState};
@@ -21,6 +21,9 @@ pub(crate) struct TopologyCache {
     pub(crate) stored: Memo<Arc<Inventory>>,
     pub(crate) listeners: Memo<Listeners>,
     pub(crate) states: Memo<States>,
+    /// The unusual states that the runtimes last reported for the metrics, by the container's name.
+    pub(crate) latest: Mutex<BTreeMap<String, (Runtime, ServiceState)>>,
+    pub(super) refreshing: Mutex<()>,
     pub(crate) public: Memo<Document>,
     pub(crate) viewer: Memo<Document>,
     /// The inputs of the viewers' latest document, to skip rebuilding it if nothing has changed.

@@ -18,6 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 pub(crate) use scrape::Format;
 use scrape::Scrape;
+use topology::ServiceState;
 
 use crate::cluster::gossip::Membership;
 use crate::dns_feed::Reports;
@@ -60,11 +61,12 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Collects all metrics and encodes them.
+    /// Collects all metrics and encodes them. `services` has the state of each service on this host.
     pub(crate) fn encode(
         &self,
         engine: &Engine,
         membership: Option<&Membership>,
+        services: &[ServiceState],
         format: Format,
     ) -> Result<String, fmt::Error> {
         let mut scrape = Scrape::default();
@@ -73,6 +75,7 @@ impl Metrics {
 
         let gauges = engine.gauges();
         Self::collect_objects(&gauges, &mut scrape);
+        collect_services(services, &mut scrape);
         Self::collect_overlays(&gauges, &mut scrape);
         Self::collect_cluster(engine, &gauges, &mut scrape);
         networks::collect(&mut scrape, &engine.traffic(), &gauges, self.max_endpoints, &|id| engine.limit_drops(id));
@@ -108,7 +111,8 @@ impl Metrics {
             "Number of `trunkline check` findings for this host.",
             gauges.findings.len(),
         );
-        let findings = FindingCode::ALL.iter().map(|code| {
+        // Warnings are not counted, and a series that is always zero would invite a rule that never fires.
+        let findings = FindingCode::ALL.iter().filter(|code| !code.is_warning()).map(|code| {
             let count = gauges.findings.iter().filter(|found| *found == code).count();
             (scrape::labels([("code", code.as_str())]), count)
         });
@@ -228,6 +232,19 @@ impl Metrics {
             scrape.gauge("trunkline_store_watch_lag_seconds", help, lag);
         }
     }
+}
+
+fn collect_services(services: &[ServiceState], scrape: &mut Scrape) {
+    use ServiceState::{
+        Exited, NotReady, Paused, Problem, Restarting, Running, Stopped, Unhealthy, Unknown, Unnamed, Warning,
+    };
+    let states =
+        [Running, NotReady, Unnamed, Stopped, Exited, Restarting, Paused, Unhealthy, Unknown, Warning, Problem];
+    let counts = states.map(|state| {
+        let count = services.iter().filter(|service| **service == state).count();
+        (scrape::labels([("state", serde_json::json!(state).as_str().unwrap_or_default())]), count)
+    });
+    scrape.gauges("trunkline_services", "Number of services on this host, by state.", counts);
 }
 
 fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {

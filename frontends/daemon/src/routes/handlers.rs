@@ -223,7 +223,8 @@ pub(super) async fn records(State(app): State<App>) -> ApiResult {
 pub(super) async fn metrics(State(app): State<App>, headers: HeaderMap) -> ApiResult {
     let format = Format::negotiate(&headers);
     doctor::audit_host_if_due(&app);
-    let text = app.metrics.encode(&app.engine, app.membership.as_deref(), format);
+    let services = crate::diagnosis::topology::service_states(&app);
+    let text = app.metrics.encode(&app.engine, app.membership.as_deref(), &services, format);
     let text = text.map_err(|_| ApiError::internal("failed to encode the metrics"))?;
     Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
 }

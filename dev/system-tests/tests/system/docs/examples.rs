@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use testkit::{EtcdCluster, EtcdOptions, Host, Lan, Machine, ServerLocation, TestCa, until, wait_for};
 
 use super::lan::Node;
+use crate::fixtures::advice;
 
 const DOC_DIR: &str = "/usr/share/doc/trunkline";
 
@@ -92,6 +93,45 @@ fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
     assert!(host.ok("trunkline endpoint ls").contains("02:00:00:00:00:90"));
     host.ok("trunkline check");
     assert_eq!(host.ok("systemctl stop web && systemctl show web -P ActiveState"), "inactive");
+}
+
+#[test]
+fn quadlet_counts_as_restarting_only_while_systemd_restarts_it() {
+    let lan = Lan::new().unwrap();
+    let host = Node::with_package(&lan.host1);
+    host.machine.import_busybox("podman").unwrap();
+    copy(&host, "examples/quadlet/lan.network", "/etc/containers/systemd/lan.network");
+    for (name, command, service) in [
+        ("shop", "sh -c 'echo no database; exit 1'", "Restart=on-failure\nRestartSec=5"),
+        ("web", "sleep 3600", "Restart=always"),
+        ("job", "true", "Type=oneshot\nRestart=on-failure"),
+    ] {
+        let container = format!("ContainerName={name}\nImage=docker.io/library/busybox\nExec={command}\nStopTimeout=0");
+        let unit = format!("[Container]\n{container}\nNetwork=lan.network\n[Service]\n{service}\n");
+        host.write(
+            &format!("/etc/containers/systemd/{name}.container"),
+            &format!("[Unit]\nStartLimitBurst=99\n{unit}"),
+        );
+    }
+    let metrics = || host.ok("curl -s --unix-socket /run/trunkline/trunkline.sock http://localhost/metrics");
+
+    host.ok("systemctl daemon-reload && for _ in 1 2 3 4; do systemctl restart web && systemctl start job; done");
+    let report = host.ok("trunkline check");
+    assert!(!report.contains("keeps exiting"), "{report}");
+    assert!(metrics().contains("trunkline_services{state=\"restarting\"} 0"));
+
+    host.ok("systemctl start --no-block shop");
+    until!(host.ok("systemctl show shop -P NRestarts").parse::<u32>().unwrap() > 3);
+    until!(host.ok("systemctl show shop -P SubState") == "auto-restart");
+    let report = crate::fixtures::host::unwrapped(&host.ok("trunkline check"));
+    assert!(report.contains("shop: the container keeps exiting"), "{report}");
+    assert!(host.ok(&advice::command(&report, "journalctl")).contains("no database"));
+    until!(host.ok("trunkline status").contains("1 service restarting"));
+    until!(metrics().contains("trunkline_services{state=\"restarting\"} 1"));
+
+    host.ok("systemctl stop shop");
+    until!(metrics().contains("trunkline_services{state=\"restarting\"} 0"));
+    until!(!host.ok("trunkline check").contains("keeps exiting"));
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod host;
 mod identity;
 mod kept;
 mod lifetime;
+mod metrics;
 mod pages;
 mod siblings;
 mod status;

@@ -121,9 +121,7 @@ fn assert_documented(metrics: &str) {
         labels.remove("le");
         exported.insert(name, (kind, labels));
     }
-    let text = fs::read_to_string(format!("{ROOT}/docs/reference/metrics.md")).unwrap();
-    // A row with a `*` stands for four metrics.
-    let page = ["bytes", "packets", "drops", "errors"].map(|counter| text.replace('*', counter)).concat();
+    let page = fs::read_to_string(format!("{ROOT}/docs/reference/metrics.md")).unwrap();
     let rows = page.lines().filter_map(|line| match line.strip_prefix("| `")?.split(" | ").collect::<Vec<_>>()[..] {
         [name, kind, labels, _] => Some((name.trim_end_matches('`'), (kind, captures(r"(\w+)", labels)))),
         _ => None,

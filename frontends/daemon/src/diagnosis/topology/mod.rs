@@ -24,6 +24,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 pub(crate) use report::ReportQuery;
+pub(crate) use states::for_metrics as service_states;
 use topology::{Inventory, Reply, Report, Sources, Topology};
 
 use crate::app::App;

@@ -20,6 +20,15 @@ const MAX_INSPECTED: usize = 64;
 /// Returns the services on `networks`, which must have only this host's endpoints. Waits for the runtimes at most until
 /// `deadline`.
 pub(super) fn list(app: &App, networks: &[NetworkView], deadline: Option<Instant>) -> Vec<Service> {
+    let mut services = without_runtimes(app, networks);
+    if !services.is_empty() {
+        states::update(app, &mut services, deadline);
+    }
+    services
+}
+
+/// Works like [`list`], but leaves out the states that only a request to a runtime reveals.
+pub(super) fn without_runtimes(app: &App, networks: &[NetworkView]) -> Vec<Service> {
     let lans = lans(networks);
     let listeners = cached_listeners(app, &lans);
 
@@ -43,10 +52,6 @@ pub(super) fn list(app: &App, networks: &[NetworkView], deadline: Option<Instant
     }
     services.extend(detached.into_values());
     mark_url_warnings(app, exposed.as_ref(), &mut services);
-
-    if !services.is_empty() {
-        states::update(app, &mut services, deadline);
-    }
     services
 }
 

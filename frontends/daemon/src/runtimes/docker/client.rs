@@ -33,7 +33,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 /// The URL-encoded filter `{"type":["container","network"],"event":["create","connect",...]}`.
 pub(super) const EVENTS: &str = "/events?filters=%7B%22type%22:%5B%22container%22,%22network%22%5D,\
                       %22event%22:%5B%22create%22,%22connect%22,%22rename%22,%22health_status%22,\
-                      %22start%22,%22die%22,%22disconnect%22,%22update%22,%22destroy%22,%22remove%22%5D%7D";
+                      %22start%22,%22die%22,%22stop%22,%22disconnect%22,%22update%22,%22destroy%22,%22remove%22%5D%7D";
 
 /// A request whose response is not needed, only its arrival.
 #[derive(Debug)]

@@ -61,6 +61,8 @@ pub(crate) struct DockerNames {
     auto_removed: Mutex<BTreeSet<String>>,
     /// The IDs of the containers with port mappings, for which it matters what other networks they are on.
     pub(super) publishing: Mutex<BTreeSet<String>>,
+    /// Whether each container that has ended did so without `docker stop`, by its ID. Only Docker's events tell.
+    pub(crate) ended_by_itself: Mutex<BTreeMap<String, bool>>,
 }
 
 impl DockerNames {
@@ -80,6 +82,7 @@ impl DockerNames {
             project_networks: Notes::new(state_dir.join("docker-project-networks")),
             auto_removed: Mutex::default(),
             publishing: Mutex::default(),
+            ended_by_itself: Mutex::default(),
         };
         (names, messages)
     }

@@ -259,6 +259,13 @@ impl Work {
 
     fn handle_event(&mut self, mut event: Event) {
         self.directory.handle_event(&event);
+        // Docker reports `stop` and `die` in either order.
+        match event.action.as_str() {
+            "die" => _ = self.names.ended_by_itself.lock().entry(event.actor.id.clone()).or_insert(true),
+            "stop" => _ = self.names.ended_by_itself.lock().insert(event.actor.id.clone(), false),
+            "start" | "destroy" => _ = self.names.ended_by_itself.lock().remove(&event.actor.id),
+            _ => {}
+        }
 
         let is_own_driver = event.actor.attributes.get("type").is_some_and(|driver| driver.starts_with("trunkline-"));
         // Health events have the form `health_status: STATUS`.

@@ -28,6 +28,8 @@ fn run(cx: &RunContext<'_>, _: &str) -> Outcome {
         Ok(all) => all,
         Err(silence) => return Outcome::Unknown(silence.problem()),
     };
+    let has_podman = true;
+    cx.app.record_states(all, has_podman);
 
     let bound = cx.app.engine.bound_networks();
     let chosen = cx.app.exposer.as_ref().map(|exposer| exposer.chosen_containers()).unwrap_or_default();
