@@ -276,7 +276,7 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool, faults: &[Finding]) -> (usize,
             ),
             None => outage_advice(hosts, &[&up[..], &learners].concat(), faults),
         };
-        format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {fix}")
+        format!("The store has no quorum. {TRAFFIC}, but new ones may fail to start. {fix}")
     } else if spare.is_some_and(|spare| spare > 0) {
         "The cluster survives the loss of any one host.".to_owned()
     } else if spare.is_none() {
@@ -295,7 +295,7 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool, faults: &[Finding]) -> (usize,
             None => "you restore a backup".to_owned(),
         };
         format!(
-            "If {voters} fails, running containers stay connected, but new ones cannot be attached until it \
+            "If {voters} fails, running containers stay connected, but new ones may fail to start until it \
              returns or {recovery}. Three voters would survive the loss of any one host."
         )
     };

@@ -26,7 +26,7 @@ use clap::ValueEnum;
 
 use crate::Error;
 
-const NO_WIREGUARD: &str = "The encrypted overlay was left out, because the kernel has no WireGuard.\n\
+const NO_WIREGUARD: &str = "The encrypted overlay needs WireGuard, which this kernel lacks.\n\
     `cargo xtask bench instructions` measures it in a virtual machine.\n";
 
 /// The arguments of `compare`.
