@@ -338,4 +338,107 @@ await signedIn("small screens have room for the top bar and the verdict", async 
   assert.equal(await page.locator(".top-bar").evaluate((bar) => bar.scrollWidth), 320);
 });
 
+await signedIn(
+  "the top bar fits at every width",
+  async ({ page }) => {
+    const assertFits = async () => {
+      for (const width of [320, 390, 820, 821, 830, 900, 1000, 1001, 1100]) {
+        await page.setViewportSize({ width, height: 700 });
+        const last = (await button(page, "Dark theme").boundingBox())!;
+        assert(last.x + last.width <= width, `the top bar overflows at ${width} pixels`);
+      }
+    };
+    await shown(button(page, "Sign out"));
+    await assertFits();
+    await button(page, "Sign out").click();
+    await shown(page.getByText("Limited view"));
+    await assertFits();
+  },
+  generateServer(4, 2),
+);
+
+await signedIn("a half-filled form outlasts a look at the map", async ({ page, panel, stop, title }) => {
+  const from = panel.getByRole("combobox", { name: "From" });
+  const assertFields = async (expected: string[]) => {
+    await shown(from);
+    const fields = await panel.locator(".field input").all();
+    assert.deepEqual(await Promise.all(fields.map((field) => field.inputValue())), expected);
+  };
+  const selectHost = async () => {
+    await stop("Host host2").click();
+    await shown(title("host2"));
+  };
+  await button(page, "Explain").click();
+  await from.fill("api-1");
+  await panel.getByRole("textbox", { name: "Port" }).fill("22");
+  for (const reopen of [() => page.goBack(), () => button(page, "Explain").click()]) {
+    await selectHost();
+    await reopen();
+    await assertFields(["api-1", "", "22"]);
+  }
+  await selectHost();
+  await button(page, "Explain to here").click();
+  await assertFields(["api-1", "host2", "22"]);
+
+  // A form that was sent or closed does not return.
+  await button(page, "Run").click();
+  await shown(panel.getByRole("alert"));
+  await selectHost();
+  await button(page, "Explain").click();
+  await assertFields(["", "", ""]);
+  await from.fill("api-1");
+  await button(page, "Close").click();
+  await button(page, "Explain").click();
+  await assertFields(["", "", ""]);
+});
+
+await signedIn("a source's case matters only if it tells two names apart", async ({ server, page, explain }) => {
+  const { hosts, networks } = server.topology;
+  for (const name of ["Twin", "twin"]) attach(server.topology, name, hosts[0]!, networks[0]!);
+  await page.reload();
+  for (const [typed, sent] of [
+    ["API-1", "api-1"],
+    ["Host2", "host2"],
+    ["Twin", "Twin"],
+    ["TWIN", "TWIN"],
+  ] as const) {
+    await explain(typed, "redis-1");
+    assert.equal(server.explained.pop()?.source, sent);
+  }
+});
+
+await signedIn("a proxy's error does not blame the daemon", async ({ server, page, notices }) => {
+  await shown(button(page, "Sign out"));
+  server.failure = 502;
+  await shown(notices.getByText("The daemon is not responding"));
+  await page.route("**/api/*", (route) => route.fulfill({ status: 502, body: "<h1>Bad Gateway</h1>" }));
+  await shown(notices.getByText("Disconnected"));
+  await page.reload();
+  await shown(page.getByRole("heading", { name: "Cannot reach the web server" }));
+  await shown(page.getByText("status 502"));
+});
+
+await signedIn("unfinished checks are neither a problem nor healthy", async ({ server, title, stop, section }) => {
+  const { hosts } = server.topology;
+  const finding = { code: "inspection_failed", name: "kernel", problem: "not yet", hint: null, reported_by: [] };
+  for (const host of hosts) host.findings.push({ ...finding, object: "check" });
+  await shown(title("3 hosts not checked"));
+  await shown(stop("Host host2, Unknown"));
+  await shown(section("Not checked").getByText("not yet"));
+  assert.equal(await section("Problems").count(), 0);
+  hosts[0]!.findings.push({ ...finding, object: "parent" });
+  await shown(title("1 problem"));
+});
+
+await scenario("the services and the list each have a filter", generateServer(30), "", async ({ page }) => {
+  await page.getByLabel("Filter").fill("redis");
+  await tab(page, "List").click();
+  await shown(page.getByRole("table", { name: "Containers" }));
+  assert.equal(await page.getByLabel("Filter").inputValue(), "");
+  await page.getByLabel("Filter").fill("grafana");
+  await tab(page, "Services").click();
+  await shown(page.getByRole("table", { name: "Services" }));
+  assert.equal(await page.getByLabel("Filter").inputValue(), "redis");
+});
+
 await browser.close();

@@ -7,7 +7,7 @@ const POLL_TIMEOUT_MS = 15_000;
 /** Longer than the server waits for the daemon, so that its more precise message arrives. */
 const EXPLAIN_TIMEOUT_MS = 130_000;
 
-/** A failed request. `status` is the HTTP status, or 0 if no response arrived. */
+/** A failed request. `status` is the HTTP status, or 0 if no response arrived from the web server. */
 export class ApiError extends Error {
   readonly status: number;
   readonly hint: string | null;
@@ -30,7 +30,9 @@ async function send(path: string, timeoutMs: number, init: RequestInit): Promise
   const response = await fetch(`api/${path}`, { ...init, headers, signal: AbortSignal.timeout(timeoutMs) });
   if (response.ok || response.status === 304) return response;
   const body: { error?: string; hint?: string | null } = await response.json().catch(() => ({}));
-  throw new ApiError(response.status, body.error ?? `the web server returned status ${response.status}`, body.hint);
+  if (body.error) throw new ApiError(response.status, body.error, body.hint);
+  // The web server explains its errors, so this one is a proxy's, and says nothing about the daemon.
+  throw new ApiError(response.status === 401 ? 401 : 0, `a proxy returned status ${response.status}`);
 }
 
 /** Returns a function that fetches `path`. It returns the same object as before if the document has not changed. */

@@ -67,15 +67,21 @@ export interface Cluster {
   problems: Problem[];
   /** What does not work but raises no alarm, such as an unhealthy container. */
   warnings: Problem[];
+  /** Why the state of some hosts is unknown, as while their first checks are still running. */
+  unchecked: Problem[];
 }
 
+/** Returns whether a finding says only that one of a host's checks has no result. */
+const isUnchecked = ({ code, object }: Finding) => code === "inspection_failed" && object === "check";
+
 function hostItem(data: Host, topology: Topology): HostItem {
-  const findings = [...data.findings, ...data.interfaces.flatMap((link) => link.findings)];
+  const own = data.findings.filter((finding) => !isUnchecked(finding));
+  const findings = [...own, ...data.interfaces.flatMap((link) => link.findings)];
   if ((isSilent(data) || data.state !== "alive") && findings.length === 0) {
     const problem = data.unavailable ?? "the host has stopped renewing its registration in the store";
     findings.push({ code: "", object: "host", name: data.name, problem, hint: null, reported_by: [] });
   }
-  const withoutFindings = isLocked(data, topology) ? "unknown" : "ok";
+  const withoutFindings = isLocked(data, topology) || data.findings.some(isUnchecked) ? "unknown" : "ok";
   const health = data.state === "failed" ? "down" : findings.length > 0 ? "warning" : withoutFindings;
   const { id, name } = data;
   return { kind: "host", id, name, slug: name, health, findings, data, segments: [], endpoints: [] };
@@ -176,7 +182,10 @@ export function joinTopology(topology: Topology, previous?: Cluster | null): Clu
     for (const item of subjects) if (item.health === "ok") item.health = "warning";
     warnings.push({ finding, item: subjects[0] ?? null });
   }
-  return { topology, hosts, networks, endpoints, byId, problems, warnings };
+  const unchecked = hosts.flatMap((item) =>
+    item.data.findings.filter(isUnchecked).map((finding) => ({ finding, item })),
+  );
+  return { topology, hosts, networks, endpoints, byId, problems, warnings, unchecked };
 }
 
 /** Returns the endpoints of the container that a warning names, or else the hosts that report it. */
@@ -200,6 +209,13 @@ export function explainName(cluster: Cluster, item: Item): string {
   const isHost = name === "host" || cluster.hosts.some((host) => host.name === name);
   const namesakes = cluster.endpoints.filter(({ data }) => data.name === name);
   return isHost || countContainers(namesakes) > 1 ? item.slug : name;
+}
+
+/** Returns the name of the container or host that `text` spells in any case, or `text` unless there is exactly one. */
+export function matchCase({ hosts, endpoints }: Cluster, text: string): string {
+  const names = new Set([...hosts, ...endpoints].flatMap(({ data, slug }) => [data.name, slug]));
+  const [first, second] = [...names].filter((name) => name.toLowerCase() === text.toLowerCase());
+  return first && !second ? first : text;
 }
 
 /** Finds an object by its slug or by a prefix of its ID. */

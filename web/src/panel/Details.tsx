@@ -51,6 +51,7 @@ export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
       )}
       <Problems problems={item.findings.map((finding) => ({ finding, item }))} />
       <Problems title="Warnings" problems={cluster.warnings.filter((warning) => warning.item === item)} />
+      <Problems title="Not checked" problems={cluster.unchecked.filter((reason) => reason.item === item)} />
       {item.kind === "endpoint" && isSilent(item.host.data) && (
         <p className="section muted">This container's host is not responding, so this is its last known state.</p>
       )}

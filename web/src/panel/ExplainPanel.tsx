@@ -2,10 +2,11 @@
 
 import { ArrowUpDown, Lock, Route } from "lucide-react";
 import { type SubmitEvent, useLayoutEffect, useMemo, useRef, useState } from "react";
-import { type Cluster, explainName } from "../model/cluster.ts";
-import { hostAndPort, isUrl, joinPort, splitPort } from "../model/destination.ts";
+import { type Cluster, explainName, matchCase } from "../model/cluster.ts";
+import { hostAndPort, isUrl, joinPort } from "../model/destination.ts";
 import { search } from "../model/search.ts";
 import { showDialog } from "../state/display.ts";
+import { discardDraft, fieldsFor, keepDraft } from "../state/draft.ts";
 import { clearExplain, runExplain, useCurrentExplain } from "../state/explain.ts";
 import { type Question, openExplain } from "../state/route.ts";
 import { IconButton, Message } from "../ui/Controls.tsx";
@@ -43,28 +44,25 @@ function Suggestions({ id, cluster, query }: { id: string; cluster: Cluster; que
   );
 }
 
-function fieldsOf({ from, to, dns, ipv6 }: Question) {
-  const [destination, port] = splitPort(to);
-  return { source: from, destination, port, dns, ipv6 };
-}
-
 function ExplainForm({ cluster, question }: Props) {
-  const [fields, setFields] = useState(fieldsOf(question));
+  const [fields, setFields] = useState(fieldsFor(question));
   const [problem, setProblem] = useState<string>();
   const [source, destination, port] = [fields.source.trim(), fields.destination.trim(), fields.port.trim()];
   const { running } = useCurrentExplain();
   const form = useRef<HTMLFormElement>(null);
   // An ordinary effect runs after the form is shown, and could erase what was typed in between.
   useLayoutEffect(() => {
-    const { from, to } = question;
-    setFields(fieldsOf(question));
+    const initial = fieldsFor(question);
+    setFields(initial);
     setProblem(undefined);
-    if (!from || !to) form.current?.querySelectorAll("input")[from ? 1 : 0]?.focus();
+    if (!question.from || !question.to) form.current?.querySelectorAll("input")[initial.source ? 1 : 0]?.focus();
   }, [question.from, question.to, question.dns, question.ipv6]);
 
   // The result on the screen would no longer belong to the form.
   const edit = (change: Partial<typeof fields>) => {
-    setFields({ ...fields, ...change });
+    const edited = { ...fields, ...change };
+    setFields(edited);
+    keepDraft(question, edited);
     setProblem(undefined);
     clearExplain();
   };
@@ -86,8 +84,10 @@ function ExplainForm({ cluster, question }: Props) {
     const joined = joinPort(destination, port);
     if ("problem" in joined) return setProblem(joined.problem);
     const options = { dns: fields.dns, ipv6: fields.ipv6 };
-    openExplain(source, joined.destination, options);
-    void runExplain({ from: source, to: joined.destination, ...options });
+    const from = matchCase(cluster, source);
+    discardDraft();
+    openExplain(from, joined.destination, options);
+    void runExplain({ from, to: joined.destination, ...options });
   };
   const swap = () => {
     const [host, ownPort] = hostAndPort(destination);

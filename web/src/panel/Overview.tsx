@@ -11,7 +11,8 @@ import { TrafficSection } from "./TrafficChart.tsx";
 const BUSIEST_ROWS = 5;
 
 /** Summarizes the cluster. It claims health only for what the page has a current report of. */
-export function useVerdict({ problems, warnings, hosts, topology }: Cluster): { health: Health; title: string } {
+export function useVerdict(cluster: Cluster): { health: Health; title: string } {
+  const { problems, warnings, unchecked, hosts, topology } = cluster;
   if (useLive((live) => live.error)) return { health: "unknown", title: "Status unknown" };
   const health = hosts.some((host) => host.health === "down") ? "down" : "warning";
   if (problems.length > 0) return { health, title: plural(problems.length, "problem") };
@@ -21,6 +22,8 @@ export function useVerdict({ problems, warnings, hosts, topology }: Cluster): { 
   const unknown = topology.services.filter(({ state }) => state === "unknown").length;
   if (unknown > 0) return { health: "unknown", title: `${plural(unknown, "service")} in an unknown state` };
   if (warnings.length > 0) return { health, title: plural(warnings.length, "warning") };
+  const uncheckedHosts = new Set(unchecked.map(({ item }) => item)).size;
+  if (uncheckedHosts > 0) return { health: "unknown", title: `${plural(uncheckedHosts, "host")} not checked` };
   const isLimited = topology.redacted && hosts.length > 1;
   return { health: "ok", title: isLimited ? "No problems on this host" : "No problems found" };
 }
@@ -73,6 +76,7 @@ export function Overview({ cluster }: { cluster: Cluster }) {
       </dl>
       <Problems problems={cluster.problems} linked />
       <Problems title="Warnings" problems={cluster.warnings} linked />
+      <Problems title="Not checked" problems={cluster.unchecked} linked />
       {endpoints.length > 0 && <TrafficSection cluster={cluster} />}
       <Busiest cluster={cluster} />
       <Events cluster={cluster} />

@@ -4,7 +4,7 @@ import { create } from "zustand";
 import { ApiError, postExplain } from "../api/client.ts";
 import type { Report, Step } from "../api/explain.ts";
 import { useLive } from "./live.ts";
-import { type Question, useRoute } from "./route.ts";
+import { type Question, isSameQuestion, useRoute } from "./route.ts";
 
 interface Explain {
   question: Question | null;
@@ -50,6 +50,5 @@ export async function runExplain(question: Question) {
 export function useCurrentExplain(): Explain {
   const state = useExplain();
   const panel = useRoute((route) => route.panel);
-  const fields = ["from", "to", "dns", "ipv6"] as const;
-  return panel?.kind === "explain" && fields.every((field) => panel[field] === state.question?.[field]) ? state : IDLE;
+  return panel?.kind === "explain" && state.question && isSameQuestion(panel, state.question) ? state : IDLE;
 }

@@ -20,6 +20,9 @@ export interface Question {
   ipv6: boolean;
 }
 
+export const isSameQuestion = (a: Question, b: Question) =>
+  a.from === b.from && a.to === b.to && a.dns === b.dns && a.ipv6 === b.ipv6;
+
 /** The URL also keeps the settings of the views that are not shown, so that the user finds them as they left them. */
 export interface Route {
   /** Null until the user has chosen one. See `useView`. */
@@ -32,7 +35,10 @@ export interface Route {
   sort: string | null;
   /** The same for the table of the address map. */
   order: string | null;
+  /** The filter of the list. */
   filter: string;
+  /** The filter of the services. */
+  service: string;
   /** The subnet that the address map shows, as `NETWORK/PREFIX`. */
   subnet: string | null;
   /** The part of that subnet that the address map has zoomed in on. */
@@ -52,6 +58,7 @@ function parse(fragment: string): Route {
     sort: params.get("sort"),
     order: params.get("order"),
     filter: params.get("filter") ?? "",
+    service: params.get("service") ?? "",
     subnet: params.get("subnet"),
     block: params.get("block"),
   };

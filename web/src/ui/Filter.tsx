@@ -2,8 +2,8 @@ import { Search } from "lucide-react";
 import { navigate, useRoute } from "../state/route.ts";
 
 /** The field that filters a table. Only its first character adds an entry to the browser's history. */
-export function Filter() {
-  const filter = useRoute((route) => route.filter);
+export function Filter({ setting }: { setting: "filter" | "service" }) {
+  const filter = useRoute((route) => route[setting]);
   return (
     <label className="field filter">
       <Search />
@@ -11,7 +11,7 @@ export function Filter() {
         aria-label="Filter"
         placeholder="Filter"
         value={filter}
-        onChange={(event) => navigate({ filter: event.target.value }, { replace: filter !== "" })}
+        onChange={(event) => navigate({ [setting]: event.target.value }, { replace: filter !== "" })}
       />
     </label>
   );

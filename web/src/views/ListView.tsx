@@ -137,7 +137,7 @@ export function ListView({ cluster, selected }: { cluster: Cluster; selected: It
             </button>
           ))}
         </div>
-        <Filter />
+        <Filter setting="filter" />
       </div>
       {table === "containers" && <List {...shared} items={endpoints} columns={ENDPOINT_COLUMNS} />}
       {table === "hosts" && <List {...shared} items={hosts} columns={HOST_COLUMNS} />}

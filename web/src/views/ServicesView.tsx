@@ -100,7 +100,7 @@ function Totals({ services }: { services: Service[] }) {
 
 export function ServicesView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
   const { services, clustered, redacted, hosts } = cluster.topology;
-  const filter = useRoute((route) => route.filter);
+  const filter = useRoute((route) => route.service);
   const rows = useMemo(() => {
     const all = services.map((service) => ({
       ...service,
@@ -114,7 +114,7 @@ export function ServicesView({ cluster, selected }: { cluster: Cluster; selected
     <div className="page services">
       <div className="page-toolbar">
         <Totals services={services} />
-        <Filter />
+        <Filter setting="service" />
       </div>
       {rows.length > 0 ? (
         <Table label="Services" rows={rows} columns={columns} itemOf={({ item }) => item} selected={selected} />
