@@ -57,9 +57,13 @@ spec:
       ports: [{port: 5432}]
 ";
 
-/// Creates files of eight sizes, so that the traffic varies. Each test host has a private /run.
-const CREATE_FILES: &str = "mkdir /run/www && for n in 0 1 2 3 4 5 6 7; do \
+/// Creates a front page, and files of eight sizes so that the traffic varies. Each test host has a private /run.
+const CREATE_FILES: &str = "mkdir /run/www && echo Hello from the demo > /run/www/index.html && \
+                            for n in 0 1 2 3 4 5 6 7; do \
                             head -c $((40000 + n * 25000)) /dev/zero > /run/www/$n; done";
+
+/// The containers whose page is on a port that Trunkline does not take for a web server's, unless a label names it.
+const UNUSUAL_WEB_SERVERS: [&str; 2] = ["minio", "prometheus"];
 
 /// Runs the cluster and serves the page on `listen` until SIGINT, SIGTERM or SIGHUP.
 pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
@@ -89,6 +93,7 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
     let stop = StopSignal::register()?;
     print_line(format!(
         "\nOpen {}\n\nThe page starts with the services on the LAN. Its map shows every host and container.\n\
+         Your browser is not on that simulated LAN, so test the services' URLs with Explain.\n\
          One thing is broken: worker cannot reach redis:6379. Use Explain on the page to find out why.\n\
          To use the command line of a host:",
         server.url()
@@ -143,8 +148,14 @@ impl Container {
             "busybox httpd -p {port} -h /run/www; while sleep 1; do for server in {uses}; do \
              busybox wget -q -O /dev/null http://$server/$((RANDOM % 8)); done; done 2>/dev/null"
         );
-        let networks = networks.iter().flat_map(|network| ["--net", network]);
-        let arguments = ["run", "-d", "--name", name].into_iter().chain(networks);
-        daemon.ok(arguments.chain(["busybox", "sh", "-c", &script])).map(drop)
+        let label = format!("trunkline.port={port}");
+
+        let mut arguments = vec!["run", "-d", "--name", name];
+        arguments.extend(networks.iter().flat_map(|network| ["--net", network]));
+        if UNUSUAL_WEB_SERVERS.contains(name) {
+            arguments.extend(["--label", &label]);
+        }
+        arguments.extend(["busybox", "sh", "-c", &script]);
+        daemon.ok(arguments).map(drop)
     }
 }

@@ -75,6 +75,14 @@ fn web_demo_serves_a_live_cluster_and_cleans_up() {
     until!(demo.explain("api-2", "redis:6379")["verdict"] == "reachable");
     until!(demo.explain("worker", "redis:6379")["cause"] == "firewall_drop");
 
+    let urls =
+        testkit::wait_for("a URL for each of the four services", || demo.service_urls().filter(|urls| urls.len() == 4));
+    for url in urls {
+        let fetch = format!("exec nginx busybox wget -q -O - {url}");
+        until!(text(&demo.cli("node1", &fetch).stdout) == "Hello from the demo\n");
+        until!(demo.explain("", &url)["verdict"] == "reachable");
+    }
+
     assert!(demo.stop());
     assert!(!Path::new(&demo.sockets["node1"]).ancestors().nth(2).unwrap().exists());
     assert!(!desktop.output("curl", ["-s", &demo.address]).unwrap().success());
