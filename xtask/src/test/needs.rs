@@ -162,7 +162,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Wireshark, &["capture::"]),
     (Need::Strace, &["cluster::slow_disk::"]),
     (Need::Firewalld, &["nat::", "firewall_trace::"]),
-    (Need::Prometheus, &["stats::monitoring::"]),
+    (Need::Prometheus, &["docs::docker_and_podman::", "stats::monitoring::"]),
     (Need::Scanners, &["vm::demo::"]),
     (Need::BootableDisk, &["kernel_reboot::"]),
     (Need::OtherHosts, &["artifacts::"]),

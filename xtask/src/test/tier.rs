@@ -148,6 +148,7 @@ pub(super) const SLOW_TESTS: &[&str] = &[
     // These boot several machines, boot one many times, or type a long page of the guide into one.
     "docs::clusters::",
     "docs::compose::hook_",
+    "docs::docker_and_podman::",
     "docs::expose::guide_",
     "docs::first_container_",
     "docs::fixed_address_",

@@ -5,6 +5,7 @@
 mod clusters;
 pub(crate) mod cni;
 mod compose;
+mod docker_and_podman;
 mod examples;
 mod expose;
 mod guides;

@@ -12,8 +12,8 @@ const SCP: &str = r#"#!/bin/sh
 { echo "${2#host2:}"; tar -C "$(dirname "$1")" -c "$(basename "$1")"; } | busybox nc 192.168.1.11 22
 "#;
 
-/// Receives the files of [`SCP`].
-const SCP_SERVER: &str = r#"read -r directory; cd /root; tar -C "${directory:-.}" -x"#;
+/// Receives the files of [`SCP`]. Like the real program, it gives them all to root.
+const SCP_SERVER: &str = r#"read -r directory; cd /root; tar -C "${directory:-.}" --no-same-owner -x"#;
 
 fn opens(client: &Node<'_>, url: &str, page: &str) {
     until_eq(url, &page, || client.shell(&format!("curl -m 5 {url}")).stdout.trim().to_owned());
@@ -35,6 +35,9 @@ fn page_works() {
     host1.ok("chmod +x /usr/bin/scp");
     host2.write("/root/scp-server", SCP_SERVER);
     host2.ok("systemd-run busybox nc -ll -p 22 -e sh /root/scp-server");
+    // A container knows its user by number, and the hosts have given that user's name to different ones.
+    host1.ok("useradd -u 1234 paperless; install -d -o paperless /srv/paperless/data");
+    host2.ok("useradd -u 4321 paperless");
     let start_time = || host1.ok("docker inspect -f {{.State.StartedAt}} media-jellyfin-1");
     let before = start_time();
 
@@ -44,6 +47,7 @@ fn page_works() {
     assert_eq!(start_time(), before);
     opens(&laptop, "http://jellyfin.local", "Jellyfin");
     opens(&laptop, "http://paperless.local", "Paperless");
+    assert_eq!(host2.ok("stat -c %u /srv/paperless/data"), "1234");
 }
 
 /// Starts a container that serves its host's name on `port`.
