@@ -75,7 +75,8 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
     let router = Host::joined("router", &switch, "192.168.1.1/24")?;
     let _dhcp_and_dns = DhcpServer::home_router(&router, &["--dhcp-range=192.168.1.100,192.168.1.199,12h"])?;
     let hosts = (1..=3).map(|n| host(&switch, n)).collect::<Result<Vec<_>, _>>()?;
-    let start = |host| TestDaemon::start_with(host, &["--host-name", Host::name(host)]);
+    // The hosts share this machine's programs, and would otherwise take its Podman for theirs.
+    let start = |host| TestDaemon::start_with(host, &["--host-name", Host::name(host), "--podman-socket", "none"]);
     let daemons = hosts.iter().map(start).collect::<Result<Vec<_>, _>>()?;
     let server = WebServer::start_here(&daemons[0], &["--listen", listen])?;
     print_line("Forming the cluster");

@@ -83,6 +83,9 @@ fn web_demo_serves_a_live_cluster_and_cleans_up() {
         until!(demo.explain("", &url)["verdict"] == "reachable");
     }
 
+    let typo = text(&demo.cli("node1", "explain wroker redis:6379").stderr);
+    assert!(typo.contains("no container or host has that name") && !typo.contains("Podman"), "{typo}");
+
     assert!(demo.stop());
     assert!(!Path::new(&demo.sockets["node1"]).ancestors().nth(2).unwrap().exists());
     assert!(!desktop.output("curl", ["-s", &demo.address]).unwrap().success());
