@@ -544,10 +544,6 @@ finding_codes! {
             "A probe gets no reply, a test ran out of time or a runtime cannot be asked, but no fault could be proven.",
             "Run `trunkline check` again. If the warning persists, follow its hint.",
             severity: Inconclusive;
-        CheckPending = "check_pending",
-            "A busy host has not finished the checks for `status` or the map, so it may have unreported problems.",
-            "Try again, or run `trunkline check` on that host.",
-            severity: Warning;
 
         // Failed maintenance
         InspectionFailed = "inspection_failed",
