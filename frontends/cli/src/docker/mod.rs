@@ -30,7 +30,7 @@ pub(crate) struct Docker {
     pub(crate) client: Arc<DockerClient>,
     /// The major version, or 0 if it is not a number.
     pub(crate) version: u32,
-    _permit: Option<DockerPermit>,
+    _permit: DockerPermit,
 }
 
 /// The reason why a socket does not lead to a running Docker.
@@ -62,14 +62,12 @@ impl Docker {
     /// Connects to the Docker at `socket`, without starting it.
     pub(crate) fn open(socket: &Path) -> Result<Self, Unavailable> {
         let client = Arc::new(DockerClient::with_timeout(Runtime::Docker, socket.to_owned(), TIMEOUT));
-        let permit = if client.may_ask() {
-            None
-        } else if has_socket_unit() {
+        // Without systemd's socket, trying is harmless, and tells a stopped Docker from another program at that path.
+        if !client.may_ask() && has_socket_unit() {
             return Err(Unavailable::OnDemand);
-        } else {
-            // Without systemd's socket, trying is harmless, and tells a stopped Docker from another program there.
-            Some(client.permit())
-        };
+        }
+        // A command that has begun must be able to finish or roll back, even if Docker restarts meanwhile.
+        let permit = client.permit();
 
         let version: Version = match client.get("/version") {
             Ok(version) => version,
