@@ -122,9 +122,12 @@ fn assert_documented(metrics: &str) {
         exported.insert(name, (kind, labels));
     }
     let page = fs::read_to_string(format!("{ROOT}/docs/reference/metrics.md")).unwrap();
-    let rows = page.lines().filter_map(|line| match line.strip_prefix("| `")?.split(" | ").collect::<Vec<_>>()[..] {
-        [name, kind, labels, _] => Some((name.trim_end_matches('`'), (kind, captures(r"(\w+)", labels)))),
-        _ => None,
+    let rows = page.lines().flat_map(|line| match line.split(" | ").collect::<Vec<_>>()[..] {
+        [names, kind, labels, _] if names.starts_with("| `") => {
+            let names = names.split('`').skip(1).step_by(2);
+            names.map(|name| (name, (kind, captures(r"(\w+)", labels)))).collect()
+        }
+        _ => Vec::new(),
     });
     let documented: BTreeMap<_, _> = rows.collect();
     let names = exported.keys().chain(documented.keys());
