@@ -138,6 +138,9 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
 ///
 /// This is field 22 of `/proc/PID/stat` (proc(5)). Fields are counted from the last closing parenthesis, because the
 /// command name can contain spaces and parentheses.
+///
+/// # Errors
+/// Fails if that file cannot be read.
 pub fn start_time(pid: u32) -> io::Result<Option<u64>> {
     let stat = match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
         // `ESRCH` means that the process exited during the read.
