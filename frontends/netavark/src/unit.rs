@@ -11,8 +11,10 @@ use model::request::RestartingUnit;
 
 /// The variable in which a Quadlet's unit passes its name to Podman, from which the plugin inherits it.
 const UNIT_ENV: &str = "PODMAN_SYSTEMD_UNIT";
-/// The longest delay with which `Restart=always` is taken for a service. Longer ones run a job periodically.
-const MAX_SERVICE_DELAY: Duration = Duration::from_secs(60);
+/// The delay from which `Restart=always` is taken for a periodic job.
+const JOB_DELAY: Duration = Duration::from_secs(60);
+/// The longest delay of any unit. During it, the daemon cannot tell whether the unit has been stopped or has succeeded.
+const MAX_DELAY: Duration = Duration::from_secs(180);
 
 /// Returns the unit that has started Podman, if systemd has restarted that by itself.
 pub(crate) fn restarting(is_rootless: bool) -> Option<RestartingUnit> {
@@ -32,12 +34,13 @@ fn parse(name: String, properties: &str) -> Option<RestartingUnit> {
     }
 
     let unit = RestartingUnit { name, delay: property("RestartUSec")?.to_owned() };
-    match property("Restart")? {
-        "on-success" => None,
-        "always" if unit.parsed_delay()? > MAX_SERVICE_DELAY => None,
+    let unit = match property("Restart")? {
+        "on-success" => return None,
+        "always" if unit.parsed_delay()? >= JOB_DELAY => return None,
         // Since systemd 254, the delay can grow with each restart.
-        _ => Some(RestartingUnit { delay: property("RestartUSecNext").unwrap_or(&unit.delay).to_owned(), ..unit }),
-    }
+        _ => RestartingUnit { delay: property("RestartUSecNext").unwrap_or(&unit.delay).to_owned(), ..unit },
+    };
+    (unit.parsed_delay()? <= MAX_DELAY).then_some(unit)
 }
 
 #[cfg(test)]
@@ -52,8 +55,9 @@ mod tests {
             ("NRestarts=3 Restart=always RestartUSec=100ms", Some(100)),
             ("NRestarts=3 Restart=always RestartUSec=1.500000s", Some(1500)),
             ("NRestarts=3 Restart=always RestartUSec=0", Some(0)),
-            ("NRestarts=3 Restart=always RestartUSec=1s RestartUSecNext=5min", Some(300_000)),
-            ("NRestarts=3 Restart=always RestartUSec=1h", None),
+            ("NRestarts=3 Restart=always RestartUSec=1s RestartUSecNext=2min", Some(120_000)),
+            ("NRestarts=3 Restart=always RestartUSec=1min", None),
+            ("NRestarts=3 Restart=on-failure RestartUSec=30min", None),
             ("NRestarts=3 Restart=on-success RestartUSec=15s", None),
             ("NRestarts=0 Restart=on-failure RestartUSec=15s", None),
             ("", None),

@@ -30,7 +30,10 @@ impl App {
         for container in listing.iter().filter(|it| it.is_on(&bound, &names) || chosen.contains(it.id())) {
             let Some(state) = container.unusual_state().filter(|_| !container.compose().is_job()) else { continue };
             // Many programs also end with an error when they are stopped, and that must not raise an alert.
-            if state != ServiceState::Exited || ended.get(container.id()) == Some(&true) {
+            let has_crashed = ended.get(container.id()) == Some(&true);
+            if state != ServiceState::Exited
+                || (has_crashed && (chosen.contains(container.id()) || container.is_service()))
+            {
                 found.push((container.name().to_owned(), (container.runtime, state)));
             }
         }

@@ -26,8 +26,11 @@ fn failed_services_are_counted_but_stopped_ones_are_not() {
     server.add_lan_to_docker();
     server.node.docker("network create -d trunkline-overlay --ipam-driver trunkline app");
     let expect = |expected: &str| until_eq("the failed services", &expected.to_owned(), || failed(&server));
+    server.node.dockerd.docker("run --name mistake --network lan busybox false".split(' ')).unwrap();
     for name in ["stopped", "crashed"] {
-        let line = format!("run -d --name {name} --network lan busybox sh -c");
+        let labels = ["project=shop", &format!("service={name}"), "oneoff=False"];
+        let labels = labels.map(|label| format!("-l com.docker.compose.{label}")).join(" ");
+        let line = format!("run -d --name {name} {labels} --network lan busybox sh -c");
         assert!(server.node.dockerd.docker(line.split(' ').chain([ENDS_BADLY])).unwrap().success());
         until!(server.node.dockerd.docker(["exec", name, "ls", "/ready"]).unwrap().success());
     }

@@ -27,7 +27,7 @@ pub(crate) struct Listed {
 /// The failure of a container's last start.
 pub(crate) struct StartError {
     pub(crate) message: String,
-    /// Whether the container is meant to keep running, unlike what a failed `docker run` leaves behind.
+    /// See [`Listed::is_service`].
     pub(crate) is_service: bool,
     /// Whether the runtime has removed its networks, as Docker 29.0 to 29.9 does after a failed `Join`.
     pub(crate) is_disconnected: bool,
@@ -148,9 +148,14 @@ impl Listed {
         }
         Some(StartError {
             message: model::split_hint(&details.state.error).0.replace(char::is_control, " "),
-            is_service: details.host_config.restarts() || self.compose().is_replica(),
+            is_service: self.is_service(),
             is_disconnected: details.network_settings.networks.is_empty() && self.network_owner().is_none(),
         })
+    }
+
+    /// Returns whether the container is meant to keep running, unlike what a plain `docker run` leaves behind.
+    pub(crate) fn is_service(&self) -> bool {
+        self.compose().is_replica() || self.inspect().is_some_and(|details| details.host_config.restarts())
     }
 
     /// Returns the inode of the container's network namespace, if it is running.
