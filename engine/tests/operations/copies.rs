@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use dhcp::fake::{MessageType, Server};
 use kernel::Kernel;
@@ -196,6 +197,8 @@ fn running_container_of_a_copy_stays_connected_when_its_cable_is_plugged_in() {
     until!(fixture.engine.network("n").unwrap().health != Health::Ready);
     fixture.kernel().add_neighbor(&eth0(), address, mac);
     server.lock().unwrap().received.clear();
+    // A lease that was just granted is not confirmed at once.
+    fixture.advance_clock(Duration::from_secs(60));
     fixture.kernel().change_host_link("eth0", |link| link.carrier = true);
 
     let lease = || fixture.engine.network("n").unwrap().endpoints.pop().map(|endpoint| endpoint.lease);

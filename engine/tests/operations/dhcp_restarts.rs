@@ -1,6 +1,7 @@
 //! Tests what happens to leases when containers stop, are removed, or start without a DHCP server.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use dhcp::fake::{MessageType, Server};
 use model::Runtime::{Cni, Docker, Podman};
@@ -254,8 +255,11 @@ fn only_the_first_container_waits_for_a_silent_server_and_all_converge() {
     (router.leases, router.silent) = ([(vec![1], [192, 0, 2, 100].into())].into(), false);
     router.pool.reverse();
     drop(router);
-    until!(leases(&server) == 4 && fixture.findings().is_empty());
-    until!(fixture.engine.endpoints().iter().all(|endpoint| endpoint.addresses[0].to_string() != before[0]));
+    until("the clients have retried, and none has the address of the other device", || {
+        fixture.advance_clock(Duration::from_secs(1));
+        let has_moved = fixture.engine.endpoints().iter().all(|it| it.addresses[0].to_string() != before[0]);
+        has_moved && leases(&server) == 4 && fixture.findings().is_empty()
+    });
 }
 
 #[test]
