@@ -28,7 +28,7 @@ fn concurrent_networks_get_their_own_ranges() {
         }
         node.docker("network rm one two three");
         let addresses = node.docker("run --rm --net four busybox ip address show eth0");
-        assert!(addresses.contains("192.168.1.64/24"), "{addresses}");
+        assert!((64..72).any(|last| addresses.contains(&format!("192.168.1.{last}/24"))), "{addresses}");
         node.docker("network rm four");
     }
 

@@ -95,7 +95,7 @@ fn podman_without_containers_is_not_followed_for_expose() {
     fixture.daemon.ok(["expose", "--all"]).unwrap();
     until!(fixture.open_requests() > 0);
 
-    fixture.ok("rm -af -t 0");
+    fixture.ok("--events-backend=file rm -af -t 0");
     until!(fixture.open_requests() == 0);
 
     fixture.run("films", "--network back -p 8096:8096");
