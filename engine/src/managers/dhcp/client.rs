@@ -43,6 +43,8 @@ pub(super) fn run_exchange<C: StateMachine>(
 ) -> Result<C::Outcome, Error> {
     let socket = cx.kernel.open_dhcp_socket(lan).map_err(Error::kernel("send a DHCP request on", &lan.parent))?;
     let started = Instant::now();
+    // A lease is dated by adding this to the wall clock, so it must not run ahead of that clock.
+    let elapsed = || cx.config.clock.least_advance_since(started);
     let mut now = Duration::ZERO;
 
     loop {
@@ -59,7 +61,7 @@ pub(super) fn run_exchange<C: StateMachine>(
                 let received = socket.receive(until.saturating_sub(now));
                 match received.map_err(Error::kernel("receive DHCP replies on", &lan.parent))? {
                     Some(frame) => {
-                        now = now.max(started.elapsed());
+                        now = now.max(elapsed());
                         match exchange.handle_frame(now, &frame) {
                             Disposition::Accepted => log_message(lan, &frame, "accepted", None),
                             Disposition::Ignored(reason) => log_message(lan, &frame, "ignored", Some(&reason)),
@@ -67,7 +69,7 @@ pub(super) fn run_exchange<C: StateMachine>(
                         }
                     }
                     // The receive timed out, so advance to the deadline even if the clock has not reached it.
-                    None => now = until.max(started.elapsed()),
+                    None => now = until.max(elapsed()),
                 }
             }
             Action::Done(outcome) => return Ok(outcome),
