@@ -1,13 +1,13 @@
 //! Tests `trunkline status` in a cluster whose hosts run different versions.
 
-use testkit::{until, until_eq};
+use testkit::until;
 
 use super::versions;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::status::service_rows;
 
 #[test]
-fn table_has_the_services_of_a_host_with_the_older_version() {
+fn status_has_the_containers_of_a_host_with_the_older_version() {
     let [older, newer] = versions();
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
@@ -19,8 +19,9 @@ fn table_has_the_services_of_a_host_with_the_older_version() {
     }
     cluster.daemons[0].restart_as(&newer).unwrap();
 
-    let expected = ["c0 http://10.1.0.10 running h0", "c1 http://10.1.0.11 running h1"].map(String::from);
-    until_eq("the services", &expected.to_vec(), || service_rows(&cluster.ok(0, "status")));
+    // The container of a host whose version lists no services is in the tree instead of the table.
+    until!(service_rows(&cluster.ok(0, "status")).iter().any(|row| row == "c0 http://10.1.0.10 running h0"));
+    until!(cluster.ok(0, "status --all").contains("10.1.0.11"));
     // The older version can still read the report of the newer one.
     until!({
         let status = cluster.ok(1, "status");
