@@ -184,7 +184,8 @@ pub(crate) fn name_endpoint(
     identify(cx, managers, &id, labels, |current| Endpoint { aliases, container: container.clone(), ..current })
 }
 
-/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown. Omits pods.
+/// Returns the runtime's ID of the container of each local endpoint whose labels or DNS servers are unknown. Omits
+/// pods.
 pub(crate) fn unlabeled_containers(cx: &Context) -> BTreeMap<EndpointId, Name> {
     let registry = cx.registry.lock();
     let mut unlabeled = BTreeMap::new();

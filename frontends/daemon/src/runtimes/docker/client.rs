@@ -74,7 +74,7 @@ impl Client {
         Self { socket, timeout, stalled: AtomicBool::new(false), is_subscribed: Arc::default(), ping: Mutex::default() }
     }
 
-    /// Returns whether a request would be sent. Otherwise, it fails with `ConnectionRefused`, because Docker is stopped.
+    /// Returns whether a request would be sent. While Docker is stopped, it fails with `ConnectionRefused` instead.
     pub fn may_ask(&self) -> bool {
         self.socket.may_connect()
     }
