@@ -44,7 +44,6 @@ mod ping;
 mod podman;
 mod process;
 mod reaper;
-mod scheduling;
 mod server;
 mod service;
 mod supervisor;

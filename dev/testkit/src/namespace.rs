@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::process::getpid;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{Error, baseline, capture, scheduling};
+use crate::{Error, baseline, capture};
 
 /// A network namespace that is kept alive by a file descriptor instead of a process.
 #[derive(Debug)]
@@ -20,8 +20,6 @@ pub struct Sandbox {
 impl Sandbox {
     /// Creates a namespace. Loopback is down, as it is in a container runtime's new namespace.
     pub fn new() -> Result<Self, Error> {
-        // Nearly every system test begins with a namespace.
-        scheduling::start_own_session();
         run_on_thread(|| {
             unshare_network()?;
             Self::open(Path::new("/proc/thread-self/ns/net"))
