@@ -3,7 +3,6 @@
 //! Following Podman's events would keep its service running forever. A project is instead listed when one of its
 //! containers has started, and again when Podman's files show that the set of containers has changed.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -50,11 +49,11 @@ fn watch(engine: &Engine, client: &Client, described: &Receiver<()>) {
 
             for project in outdated.clone() {
                 let listed = project.clone();
-                if let Entry::Vacant(entry) = threads.entry(project)
+                if !threads.contains_key(&project)
                     && let Ok(thread) = Builder::new().spawn_scoped(scope, move || update(engine, client, &listed))
                 {
-                    outdated.remove(entry.key());
-                    entry.insert(thread);
+                    outdated.remove(&project);
+                    threads.insert(project, thread);
                 }
             }
             if described.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {

@@ -29,7 +29,7 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         return Outcome::NotApplicable;
     };
     let mut servers = container.resolver().servers;
-    let foreign = foreign_server(&container, &servers);
+    let foreign = describe_foreign_server(&container, &servers);
     servers.truncate(MAX_SERVERS);
 
     let mut added = cx.diagnosis().servers_added_in_podman(&container.network.name);
@@ -40,11 +40,8 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
         return report(&container, model::dns::replaced_server_warning(network, *server));
     }
 
-    if let Some(message) = describe_ignored_flag(&container, &servers) {
+    if let Some(message) = describe_ignored_flag(&container, &servers).or(foreign) {
         return report(&container, message);
-    }
-    if let Some(server) = foreign {
-        return report(&container, describe_foreign(&container, server));
     }
 
     let added_by = |server: IpAddr| added.iter().find(|(_, other)| *other == server).map(|(network, _)| network);
@@ -75,9 +72,9 @@ fn run(cx: &RunContext<'_>, id: &str) -> Outcome {
     }
 }
 
-/// Returns a server that `servers` lists in addition to Trunkline's, and that is not on the host. Podman adds the
+/// Describes a server that `servers` lists in addition to Trunkline's, and that is not on the host. Podman adds the
 /// servers of `--dns` in this way if the container is also on a bridge without DNS, such as the default one.
-fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAddr> {
+fn describe_foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<String> {
     let Container { cx, network, endpoint, .. } = *container;
     let has_own_server = servers.iter().any(|server| endpoint.resolver.servers.contains(server));
     if !has_own_server || !network.settings.dns || network.internal || endpoint.container.rootless {
@@ -85,19 +82,16 @@ fn foreign_server(container: &Container<'_>, servers: &[IpAddr]) -> Option<IpAdd
     }
 
     let siblings = || cx.local_endpoints().filter(|other| other.namespace == endpoint.namespace);
-    servers.iter().copied().find(|server| {
+    let server = servers.iter().copied().find(|server| {
         let is_from_trunkline = siblings().any(|sibling| sibling.resolver.servers.contains(server));
         !is_from_trunkline && Sender::Host.route(*server) != Some(Route::Local)
-    })
-}
-
-fn describe_foreign(container: &Container<'_>, server: IpAddr) -> String {
-    format!(
+    })?;
+    Some(format!(
         "the container has the DNS server {server} as well as Trunkline's, so it either lacks the names on network {} \
          or bypasses that server; hint: if you passed it with --dns, give the container only bridges that have DNS, as \
          `podman network create` makes them",
-        container.network.name
-    )
+        network.name
+    ))
 }
 
 /// Describes a container whose `servers` bypass its `--dns` flag. The daemon removes those from resolv.conf, but may
