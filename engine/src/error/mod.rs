@@ -181,9 +181,9 @@ pub enum Error {
     },
     /// A network with the requested name exists but has different settings.
     #[error(
-        "network {network} already exists with different settings: {difference}; hint: to use it as it is, recreate \
-         the Docker or Podman network with -o network={network}; otherwise, match the existing settings, choose \
-         another name, {}or remove the network with `trunkline network rm {network}`",
+        "network {network} already exists with different settings: {difference}; hint: {}choose another name, {}or \
+         remove the network with `trunkline network rm {network}`",
+        if *lacks_protection { String::new() } else { advise_using(network) },
         if *is_updatable { "change the setting with `trunkline network update`, " } else { "" }
     )]
     NetworkMismatch {
@@ -193,7 +193,17 @@ pub enum Error {
         difference: String,
         /// Whether an update can change that setting.
         is_updatable: bool,
+        /// Whether the request asks for a protection that the network lacks, and that its containers must not lose.
+        lacks_protection: bool,
     },
+}
+
+/// Returns the part of a hint that leads to the existing `network`.
+fn advise_using(network: &str) -> String {
+    format!(
+        "to use it as it is, recreate the Docker or Podman network with -o network={network}; otherwise, match the \
+         existing settings, "
+    )
 }
 
 impl Error {

@@ -183,3 +183,31 @@ fn definition_with_a_guard_never_joins_a_network_without_one() {
         assert_error(&result.unwrap_err(), ErrorCode::NetworkMismatch, &["guard"]);
     }
 }
+
+#[test]
+fn hint_never_leads_a_definition_with_a_protection_to_a_network_without_it() {
+    let host = &TestHost::standalone();
+    let plain = network("macvlan", &[("dhcp", "true")]);
+    host.engine().create_network(&plain).unwrap();
+    let refusal = |runtime, definition: &NetworkSpec| {
+        let error = attach(host, runtime, "c", definition).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::NetworkMismatch, "{error}");
+        error.to_string()
+    };
+
+    for runtime in [Runtime::Podman, Runtime::Cni] {
+        for protection in [("guard", "true"), ("dhcp_servers", "10.1.0.1")] {
+            // The message names only the first difference, which may be another one.
+            let protected = network("macvlan", &[("dhcp", "true"), protection]);
+            let with_other_parent = network("macvlan", &[("dhcp", "true"), protection, ("parent", "eth0.7")]);
+            for definition in [protected, with_other_parent] {
+                let message = refusal(runtime, &definition);
+                assert!(!message.contains("-o network=") && !message.contains("match the"), "{message}");
+                assert!(message.contains("choose another name"), "{message}");
+            }
+        }
+
+        let message = refusal(runtime, &network("macvlan", &[("dhcp", "true"), ("mtu", "1400")]));
+        assert!(message.contains("-o network=n"), "{message}");
+    }
+}

@@ -109,7 +109,8 @@ fn remove_for_replacement(
         Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
         Err(Error::Conflict(..)) if !is_idle(cx, network) => Ok(()),
         Err(Error::Conflict(..)) => {
-            Err(fixed_mismatch(network, compare::fixed_difference(cx, network, resolved).unwrap_or_default()))
+            let difference = compare::fixed_difference(cx, network, resolved).unwrap_or_default();
+            Err(fixed_mismatch(network, resolved, difference))
         }
         Err(error) => Err(error),
     }
@@ -127,17 +128,17 @@ pub(crate) fn check_joinable(cx: &Context, network: &Network, spec: &NetworkSpec
     let (spec, resolved) = resolve(cx, spec)?;
     let definition = Definition::new(&resolved.subnets, &BTreeMap::new(), &spec.options);
     if let Some(difference) = compare::fixed_difference(cx, network, &resolved) {
-        return Err(fixed_mismatch(network, difference));
+        return Err(fixed_mismatch(network, &resolved, difference));
     }
     if let Some(difference) = compare::missing_protection(network, &resolved) {
-        return Err(updatable_mismatch(network, difference));
+        return Err(updatable_mismatch(network, &resolved, difference));
     }
 
     // After an update, definitions are expected to differ.
     if !network.history.is_updated()
         && let Some(difference) = compare::updatable_difference(network, &definition)
     {
-        return Err(updatable_mismatch(network, difference));
+        return Err(updatable_mismatch(network, &resolved, difference));
     }
     Ok(())
 }
@@ -186,7 +187,7 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
         } else if is_owned && is_cni && has_other_subnets {
             Ok(Action::Create(NetworkSpec { name: sibling_name(resolved), ..spec.clone() }))
         } else {
-            Err(fixed_mismatch(&network, difference))
+            Err(fixed_mismatch(&network, resolved, difference))
         };
     }
 
@@ -218,7 +219,7 @@ fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Resul
     match compare::updatable_difference(&network, &definition) {
         None => Ok(Action::Use(network)),
         Some(_) if network.history.is_updated() => Ok(Action::UseOutdated(network)),
-        Some(difference) => Err(updatable_mismatch(&network, difference)),
+        Some(difference) => Err(updatable_mismatch(&network, resolved, difference)),
     }
 }
 
@@ -249,17 +250,19 @@ fn sibling_name(resolved: &Resolved) -> String {
     format!("{:.width$}-{digest:.8}", resolved.name.as_str(), width = Name::MAX - 9)
 }
 
-fn fixed_mismatch(network: &Network, difference: String) -> Error {
-    Error::NetworkMismatch { network: network.name.to_string(), difference, is_updatable: false }
+fn fixed_mismatch(network: &Network, resolved: &Resolved, difference: String) -> Error {
+    let lacks_protection = compare::missing_protection(network, resolved).is_some();
+    Error::NetworkMismatch { network: network.name.to_string(), difference, is_updatable: false, lacks_protection }
 }
 
-fn updatable_mismatch(network: &Network, difference: String) -> Error {
-    Error::NetworkMismatch { network: network.name.to_string(), difference, is_updatable: true }
+fn updatable_mismatch(network: &Network, resolved: &Resolved, difference: String) -> Error {
+    let lacks_protection = compare::missing_protection(network, resolved).is_some();
+    Error::NetworkMismatch { network: network.name.to_string(), difference, is_updatable: true, lacks_protection }
 }
 
 fn outdated(network: Network, resolved: &Resolved, reason: &str) -> Result<(Network, Vec<String>), Error> {
     if let Some(difference) = compare::missing_protection(&network, resolved) {
-        return Err(updatable_mismatch(&network, difference));
+        return Err(updatable_mismatch(&network, resolved, difference));
     }
 
     let warning =
