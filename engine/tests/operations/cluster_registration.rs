@@ -81,6 +81,18 @@ fn renewal_does_not_undo_a_removal() {
 }
 
 #[test]
+fn renewal_does_not_register_a_host_that_is_marked_as_removed() {
+    let cluster = Cluster::new(2);
+    let host = &cluster.hosts[1];
+    restart_without_watch(host);
+    let mark = format!("removed-{}", key(host));
+    cluster.server.store().commit(Txn::new().delete(key(host)).put(mark, "{}")).unwrap();
+
+    await_renewal(host);
+    assert_eq!(registration(host), None);
+}
+
+#[test]
 fn renewal_does_not_replace_the_registration_of_another_daemon() {
     let cluster = Cluster::new(2);
     let host = &cluster.hosts[1];

@@ -67,6 +67,18 @@ fn labels(node: &Node<'_>, query: &str, label: &str) -> Option<Vec<String>> {
 /// Waits until Prometheus reads both hosts, and none of its alerts is even pending.
 fn assert_no_alerts(node: &Node<'_>) {
     until_eq("the number of hosts that are up", &Some(2), || labels(node, "up == 1", "instance").map(|up| up.len()));
+
+    // The absence of alerts means nothing until each group of rules has been evaluated with the data of those hosts.
+    let evaluated = || {
+        let response = node.ok("curl -s http://127.0.0.1:9090/metrics");
+        let is_time = |line: &&str| line.starts_with("prometheus_rule_group_last_evaluation_timestamp_seconds{");
+        response.lines().filter(is_time).map(str::to_owned).collect::<Vec<_>>()
+    };
+    for _ in 0..2 {
+        let before = evaluated();
+        assert!(!before.is_empty(), "Prometheus has no rules");
+        until!(evaluated().iter().all(|group| !before.contains(group)));
+    }
     until_eq("the alerts", &Some(Vec::new()), || labels(node, "ALERTS", "alertname"));
 }
 
