@@ -51,7 +51,9 @@ impl Lookup<'_> {
         let unused = format!("x{:x}.{domain}", self.cx.observer.random());
         let control = self.query(self.site, server, &unused, family);
         let is_wildcard = matches!(control, Some(DnsResponse::Addresses(found)) if found.contains(&address));
-        let hides_container = self.is_container_name();
+        // These domains are how a container finds the others, including at addresses that only their runtime knows.
+        let is_for_containers = [Resolver::SEARCH_DOMAIN, Resolver::PODMAN_DOMAIN].contains(&domain);
+        let hides_container = !is_for_containers && self.is_container_name();
         if !is_wildcard && label == given && !hides_container {
             return None;
         }

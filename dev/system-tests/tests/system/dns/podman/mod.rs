@@ -5,6 +5,7 @@ mod chosen;
 mod leases;
 mod projects;
 mod resolvers;
+mod search_domains;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
