@@ -72,13 +72,17 @@ pub(super) fn release_created(cx: &Context, managers: &Managers, network: &Netwo
     Ok(())
 }
 
-/// Removes `network` if it has outlived its creator and is unused. Leaves a failure to the next audit.
+/// Removes `network` if it has outlived its creator and is unused. Leaves a failure to an audit's sweep.
 fn collect_network(cx: &Context, managers: &Managers, network: &Network) {
     let collect = || {
         if has_outlived_creator(cx, network)? { remove_if_unused(cx, managers, network) } else { Ok(false) }
     };
     if let Err(error) = collect() {
         tracing::info!(network = %network.name, %error, "failed to check whether the network is unused; will retry");
+        // The regular sweep can be an hour away, and the network keeps its subnet and addresses until then.
+        if error.is_store_outage() {
+            cx.registry.lock().sweeps.request();
+        }
     }
 }
 

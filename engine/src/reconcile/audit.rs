@@ -148,6 +148,8 @@ fn is_parent_needed(registry: &Registry, name: &LinkName, removed: &[LinkName]) 
 /// `round` counts the periodic audits, and selects the networks whose turn it is. `None` inspects all of them.
 pub(super) fn audit(cx: &Context, managers: &Managers, round: Option<usize>) {
     let mut collected = collect_local(cx, managers, false, false);
+    // Another host that sweeps at the same time must not keep a network for a hold that this host no longer needs.
+    binding::publish_holds(cx);
     if cx.records.take_due_sweep() {
         remove_network::collect_networks(cx, managers);
         let swept = claim_audit::collect_orphans(cx, false);
@@ -159,7 +161,6 @@ pub(super) fn audit(cx: &Context, managers: &Managers, round: Option<usize>) {
     if let Err(error) = collected {
         tracing::warn!(%error, "periodic cleanup failed; will retry");
     }
-    binding::publish_holds(cx);
 
     match round {
         Some(round) => repair::reconcile_selected(cx, managers, |registry| networks_due(registry, round)),
