@@ -71,6 +71,12 @@ impl Runtimes<'_> {
         session::start(self.cx, self.managers, driver);
     }
 
+    /// Returns the IDs of the networks that an earlier Docker process may have died creating. Those that Docker does
+    /// not have should be [unbound](Self::unbind_network).
+    pub fn unfinished_networks(self) -> Vec<String> {
+        session::unfinished_networks(self.cx)
+    }
+
     /// Deletes the endpoints that `container` still has on the runtime's `network`, where it is asking for a new one.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Ends the offers and unfinished endpoints that Docker will never come back for.
+//! Ends the offers, and the unfinished endpoints and networks, that Docker will never come back for.
 //!
 //! A Docker process activates each plugin once, before its first call to it. Whatever is unfinished for that plugin at
 //! that moment belongs to a process that has died. Running containers are left alone, because of `live-restore`.
@@ -10,7 +10,7 @@ use model::view::Finding;
 use model::{Container, DriverKind, EndpointId, FindingCode, Stage, Subject};
 
 use crate::context::Context;
-use crate::docker::handoff_link;
+use crate::docker::{binding, handoff_link, runtime_names};
 use crate::endpoints::detach;
 use crate::managers::set::Managers;
 use crate::registry::index::Key;
@@ -24,6 +24,12 @@ pub(crate) fn start(cx: &Context, managers: &Managers, driver: Option<DriverKind
         managers.dhcp.end_advances(cx, |_, _| true);
     }
 
+    for network in runtime_names::bound_networks(cx).into_iter().filter(|network| network.name.is_none()) {
+        if binding::bound_network(cx, &network.id).is_ok_and(|bound| Some(bound.settings.driver.kind()) == driver) {
+            cx.registry.lock().runtimes.inherited_without_name.insert(network.id);
+        }
+    }
+
     let ids: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
     for id in ids {
         let Some((network, endpoint, handoff)) = persist::find_handoff(cx, &id) else { continue };
@@ -35,6 +41,26 @@ pub(crate) fn start(cx: &Context, managers: &Managers, driver: Option<DriverKind
             tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove an abandoned endpoint");
         }
     }
+}
+
+/// Returns the IDs of the networks that an earlier Docker process may have died creating: nothing shows that Docker has
+/// ever listed or used them. If it lacks one now, that network only keeps the next attempt from getting its pools.
+pub(crate) fn unfinished_networks(cx: &Context) -> Vec<String> {
+    let registry = cx.registry.lock();
+    let runtimes = &registry.runtimes;
+    if runtimes.inherited_without_name.is_empty() {
+        return Vec::new();
+    }
+
+    let mut unfinished = Vec::new();
+    for network in runtime_names::bound_networks_in(cx, &registry) {
+        let has_endpoints = runtimes.handoffs.values().any(|handoff| handoff.network == network.id);
+        let is_used = has_endpoints || network.has_previous_addresses;
+        if runtimes.inherited_without_name.contains(&network.id) && network.name.is_none() && !is_used {
+            unfinished.push(network.id);
+        }
+    }
+    unfinished
 }
 
 fn remove_unless_running(cx: &Context, managers: &Managers, id: &EndpointId) -> Result<(), Error> {

@@ -89,6 +89,8 @@ pub(crate) struct RuntimeObjects {
     pub(crate) binding_pools: Vec<PoolId>,
     /// The network that each runtime network ID maps to.
     pub(crate) bindings: BTreeMap<String, Binding>,
+    /// The IDs of the networks that had no name yet when a new process of the runtime loaded their driver.
+    pub(crate) inherited_without_name: BTreeSet<String>,
     /// The problems that a frontend has found through the runtime's API.
     pub(crate) findings: Vec<Finding>,
 }

@@ -36,6 +36,7 @@ mod dhcp_static;
 mod dhcp_trust;
 mod dns_availability;
 mod docker_leases;
+mod docker_leftovers;
 mod docker_ranges;
 mod encryption;
 mod endpoints;

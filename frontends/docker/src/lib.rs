@@ -74,6 +74,9 @@ pub trait Lookup {
     /// Reports that Docker has loaded the plugin, which it does while it boots or on first use.
     fn plugin_activated(&self);
 
+    /// Removes the networks that an earlier Docker process died creating, before this one tries them again.
+    fn discard_unfinished_networks(&self);
+
     /// Reports that a container could not be attached, so that it may stay stopped.
     fn attach_failed(&self);
 
@@ -167,6 +170,9 @@ fn activate(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin) {
     match plugin {
         Plugin::Network(kind) => engine.runtimes().runtime_started(Some(kind)),
         Plugin::Ipam => engine.runtimes().runtime_started(None),
+    }
+    if let Some(lookup) = lookup {
+        lookup.discard_unfinished_networks();
     }
 }
 

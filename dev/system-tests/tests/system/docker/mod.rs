@@ -7,6 +7,7 @@ mod evidence;
 mod health;
 mod host_access;
 mod identity;
+mod interrupted;
 mod leases;
 mod migrate;
 mod mistakes;

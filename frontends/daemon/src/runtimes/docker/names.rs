@@ -106,6 +106,18 @@ impl DockerNames {
         }
     }
 
+    /// Unbinds the networks that Docker never saved, because it died or the power failed while it was creating them.
+    pub(super) fn unbind_unfinished_networks(&self) -> io::Result<()> {
+        for id in self.engine.runtimes().unfinished_networks() {
+            // A missing socket gives the same error, but says nothing about the network.
+            let is_missing = self.client.network(&id).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            if is_missing && self.client.socket.exists() {
+                self.engine.runtimes().unbind_network(&id).map_err(io::Error::other)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Records the names, labels, ports and health of the container `id`, or why it is stopped. Waits for its start.
     pub(super) fn update_container(&self, id: &str) -> io::Result<()> {
         let found = match self.client.container(id) {
@@ -337,6 +349,13 @@ impl docker::Lookup for DockerNames {
         self.client.send_ping();
         super::host_gateway::publish(&self.engine);
         self.report_call(Message::DockerActive);
+    }
+
+    fn discard_unfinished_networks(&self) {
+        // Any lookup takes a moment while Docker boots. The watcher does this once Docker has finished.
+        if !self.engine.runtimes().unfinished_networks().is_empty() {
+            self.try_lookup(|| self.unbind_unfinished_networks());
+        }
     }
 
     fn attach_failed(&self) {

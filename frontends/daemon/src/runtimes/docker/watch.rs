@@ -182,9 +182,10 @@ impl Work {
         if self.should_list || self.names.client.is_stalled() {
             self.list_containers()?;
         }
+        let discarded = self.names.unbind_unfinished_networks();
         // The ranges come first, because they decide whether a network joins the one that has its name.
         let corrected = self.correct_ranges();
-        let mut result = self.name_networks().and(corrected);
+        let mut result = self.name_networks().and(corrected).and(discarded);
         // A container that starts slowly must not hold up the others.
         for id in std::mem::take(&mut self.containers) {
             if let Err(error) = self.names.update_container(&id) {
