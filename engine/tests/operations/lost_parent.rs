@@ -1,5 +1,7 @@
 //! Tests parent interfaces that are recreated while containers run, or that appear late at boot.
 
+use std::time::Duration;
+
 use kernel::{Kernel, Netns, SandboxPath};
 use model::request::EndpointSpec;
 use plan::{Link, LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op};
@@ -73,9 +75,20 @@ pub(crate) fn connect_docker(
     ops.extend(joined.routes.into_iter().filter(|_| has_gateway).map(Op::AddRoute));
     fixture.kernel().apply(&Netns::Host, link.tag, &[Op::DelLink]).unwrap();
     fixture.kernel().apply(&Netns::Sandbox(sandbox.clone()), link.tag, &ops).unwrap();
-    let is_recorded = |entry: &store::Entry| String::from_utf8_lossy(&entry.value).contains(&format!("\"{name}\""));
-    until!(fixture.process.store.list("handoff/").unwrap().0.iter().any(is_recorded));
+    await_handoff(fixture, network, "\"live\"");
+    await_handoff(fixture, network, &format!("\"{name}\""));
     link
+}
+
+/// Waits until the handoff on Docker's side of `network` has `text` in its record. The engine looks at the interface
+/// only once Docker has had time to configure it, which the test's clock would take a minute to give.
+fn await_handoff(fixture: &TestEngine, network: &str, text: &str) {
+    fixture.advance_clock(Duration::from_secs(1));
+    let has_text = |entry: &store::Entry| {
+        let record = String::from_utf8_lossy(&entry.value);
+        record.contains(&network.repeat(64)) && record.contains(text)
+    };
+    until!(fixture.process.store.list("handoff/").unwrap().0.iter().any(has_text));
 }
 
 #[test]
@@ -150,7 +163,7 @@ fn attach_waits_for_a_parent_that_is_late_at_boot() {
             let request =
                 move || model::request::ConnectRequest { target: target(), endpoint: Default::default(), define: None };
             let attaches = ["a", "b"].map(|network| scope.spawn(move || engine.connect(network, &request())));
-            std::thread::sleep(std::time::Duration::from_millis(200));
+            std::thread::sleep(Duration::from_millis(200));
             fixture.kernel().add_physical("eth0");
             for attach in attaches {
                 drop(attach.join().unwrap().unwrap());
